@@ -166,7 +166,9 @@ step_librdkafka() {
         || die "npm could not fetch kafka-javascript $kafka_javascript"
     tar -xzf "$dir"/*.tgz -C "$dir" --strip-components=3 package/deps/librdkafka \
         || die "kafka-javascript $kafka_javascript has no librdkafka"
-    (cd "$dir" && ./configure --disable-gssapi --disable-curl && make -s -j"$(nproc)" libs \
+    # These tests wait more than they compute.
+    (cd "$dir" && ./configure --disable-gssapi --disable-curl --disable-optimization \
+        --disable-debug-symbols && make -s -j"$(nproc)" libs \
         && make -s -C tests -j"$(nproc)" build) >"$dir/build.log" 2>&1 \
         || die "librdkafka's tests do not build: $(tail -n 20 "$dir/build.log")"
     find "$dir" -name '*.o' -delete
@@ -209,7 +211,8 @@ for package in json.load(sys.stdin)["packages"]:
     if package["name"] == "rdkafka":
         print(package["manifest_path"])') || die "cargo could not fetch rust-rdkafka"
     cp -r "$(dirname "$manifest")/tests" "$dir/tests" || die "rust-rdkafka comes without tests"
-    (cd "$repo" && cargo test --quiet --locked --no-run --manifest-path "$dir/Cargo.toml" \
+    (cd "$repo" && CFLAGS='-O0 -g0' CXXFLAGS='-O0 -g0' \
+        cargo test --quiet --locked --no-run --manifest-path "$dir/Cargo.toml" \
         --target-dir "$dir/target" $(cd "$dir/tests" && printf -- '--test %s ' test_*.rs \
         | sed 's/\.rs / /g')) >&2 || die "rust-rdkafka's tests do not build"
     for name in "$dir"/tests/test_*.rs; do

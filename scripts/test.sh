@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Installs what the suites need and runs every test. `quick` leaves out the real clients.
 #
-# One optimised profile (`ci`) builds both the gateway that is tested and the tests themselves, so
-# dependencies compile once. Everything installed by hand lands below .cache/ ($FENCEPOST_CACHE).
+# One profile (`ci`) and one set of features build the gateway that is tested and all tests, so each
+# crate compiles once. Everything installed by hand lands below .cache/ ($FENCEPOST_CACHE).
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 mode=${1:-all}
@@ -13,6 +13,9 @@ export PATH=${FENCEPOST_CACHE:-$PWD/.cache}/clients/tools/bin:$PATH
 # Random inputs are the same in every run: what fails is the fault of a change, not of chance.
 # scripts/soak.sh looks further.
 export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1} MUTATIONS_SEED=${MUTATIONS_SEED:-1}
+# Only a test can plant a fault, in its own thread: the gateway that is tested has none.
+build=(--locked --profile ci --workspace
+    --features tests/planted-faults,tests/clients-c,store-adapter/conformance)
 say() { printf '\n== %s (%ss)\n' "$*" "$SECONDS"; }
 
 # Runs `cargo test` with the arguments before `--`, and gives the test programs those behind it. What
@@ -26,7 +29,7 @@ run() {
     log=$(mktemp)
     while [[ $1 != -- ]]; do arguments+=("$1"); shift; done
     shift
-    if cargo test --locked --profile ci --color never --no-fail-fast "${arguments[@]}" \
+    if cargo test "${build[@]}" --color never --no-fail-fast "${arguments[@]}" \
         -- "$@" 2>&1 | tee "$log"; then
         rm "$log"
         return
@@ -43,7 +46,7 @@ run() {
     (( ended > 0 && ended <= told && failed > 0 )) || return 1
     (( failed <= ${#names[@]} && ${#names[@]} <= most )) || return 1
     say "once more: ${names[*]}"
-    cargo test --locked --profile ci --color never "${arguments[@]}" \
+    cargo test "${build[@]}" --color never "${arguments[@]}" \
         -- --nocapture --test-threads 1 --exact "${names[@]}" 2>&1 | tee "$log" || return 1
     passed=$(awk '/^test result: ok/ { passed += $4 } END { print passed + 0 }' "$log")
     rm "$log"
@@ -52,11 +55,21 @@ run() {
 }
 # Some tests of the wire once more, in another setting.
 wire() {
-    most=2 run --workspace --features store-adapter/conformance --test wire -- "$@"
+    most=2 run --test wire -- "$@"
 }
-# Tests with real clients. With the features of the stage before, which has built all but the tests.
+# Tests with real clients.
 clients() {
-    most=8 run --workspace --features store-adapter/conformance,tests/clients-c "$@"
+    most=8 run "$@"
+}
+# The test programs without a stage of their own: those that need none of these features.
+other_programs() {
+    cargo metadata --locked --no-deps --format-version 1 | python3 -c '
+import json, sys
+staged = {"planted-faults", "clients", "clients-c"}
+for package in json.load(sys.stdin)["packages"]:
+    for target in package["targets"]:
+        if target["kind"] == ["test"] and staged.isdisjoint(target.get("required-features", [])):
+            print("--test=" + target["name"])'
 }
 
 command -v cargo >/dev/null || { echo "no cargo here: install Rust 1.95 (rustup)" >&2; exit 1; }
@@ -69,12 +82,16 @@ say "format"
 cargo fmt --all --check
 
 say "lints"
-cargo clippy --locked --profile ci --workspace --all-targets \
-    --features tests/planted-faults,tests/clients-c,store-adapter/conformance -- -D warnings
+cargo clippy "${build[@]}" --all-targets -- -D warnings
+# The gateway as it is shipped, without the features of tests.
+cargo check --locked --profile ci -p gateway
 
 say "units, formats, machines, conformance, wire; builds the gateway under test"
 echo "PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED MUTATIONS_SEED=$MUTATIONS_SEED"
-most=2 run --workspace --features store-adapter/conformance --
+programs=$(other_programs)
+mapfile -t programs <<<"$programs"
+most=2 run --lib --bins "${programs[@]}" --
+cargo test "${build[@]}" --doc
 
 say "the vectors of transactions where the first protocol is finalized"
 FENCEPOST_WIRE_TXN_VERSION=1 wire txn_apis:: transactions::
@@ -100,7 +117,7 @@ if [[ $mode == all ]]; then
 fi
 
 say "the simulation and its planted faults"
-cargo test --locked --profile ci -p tests --features planted-faults --test simulation
+cargo test "${build[@]}" --test simulation
 
 if [[ $mode == all ]]; then
     say "real clients under kill -9"
