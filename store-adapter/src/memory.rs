@@ -4,6 +4,8 @@
 //! store ([`MemoryStore::another_handle`]): they stand for several brokers and fence one another as
 //! the brokers of a journal do. What it keeps ends with the last handle.
 
+mod sift;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
@@ -13,11 +15,10 @@ use uuid::Uuid;
 
 use crate::batch::BatchHeader;
 use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
-use crate::rebuild::filler;
 use crate::store::{
-    Append, AtomicScope, Bounds, Caps, Commit, Durability, Left, LogInfo, LogState, LogStore, Op,
-    Passed, Piece, Rewrite, Rewritten, ShardInfo, Size, StoreError, StoreFuture, StoredBatch,
-    Wanted, read_and_pass,
+    Append, AtomicScope, Bounds, Caps, Commit, Durability, LogInfo, LogState, LogStore, Op, Passed,
+    Piece, Rewrite, Rewritten, ShardInfo, Size, StoreError, StoreFuture, StoredBatch, Wanted,
+    read_and_pass,
 };
 
 /// Largest batch that [`MemoryStore::new`] takes, bytes.
@@ -284,45 +285,6 @@ impl MemoryStore {
             bytes += batch.bytes.len() as u64;
         }
         Ok(pieces)
-    }
-
-    fn sift(&self, rewrite: &Rewrite) -> Result<Rewritten, StoreError> {
-        let mut shared = self.shared.lock();
-        let id = rewrite.log;
-        self.log(&shared, id)?;
-        let log = shared.logs.get_mut(&id).ok_or(StoreError::NotFound)?;
-        if log.epoch != Some(rewrite.epoch) {
-            return Err(StoreError::Fenced);
-        }
-        let bytes_before = log.bytes_below(rewrite.upto);
-        let mut gone = None;
-        for mut batch in std::mem::take(&mut log.batches) {
-            if batch.last_offset >= rewrite.upto {
-                log.batches.extend(gone.take());
-                log.batches.push_back(batch);
-                continue;
-            }
-            match rewrite.sieve.sift(&batch) {
-                Left::Whole => {}
-                Left::Batch(bytes) => batch.bytes = bytes,
-                Left::Nothing => {
-                    // Something has to answer for the last offset.
-                    if let Ok(header) = BatchHeader::read(&batch.bytes) {
-                        batch.bytes = filler(&header);
-                    }
-                    gone = Some(batch);
-                    continue;
-                }
-            }
-            gone = None;
-            log.batches.push_back(batch);
-        }
-        log.batches.extend(gone);
-        Ok(Rewritten {
-            upto: rewrite.upto.min(log.bounds.borrow().end),
-            bytes_before,
-            bytes_after: log.bytes_below(rewrite.upto),
-        })
     }
 
     fn open(&self, shard: ShardId, owner: OwnerEpoch) -> Result<ShardInfo, StoreError> {

@@ -15,9 +15,9 @@
 //! 8. Dropping a [`Commit`] does not cancel its group.
 
 mod commit;
+mod rewrite;
 
 use std::fmt::Debug;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use tokio::sync::{mpsc, watch};
@@ -29,6 +29,7 @@ use crate::runtime::BoxFuture;
 use crate::volume::FileRange;
 
 pub use commit::Commit;
+pub use rewrite::{Left, Rewrite, Rewritten, Sieve};
 
 /// The outcome of a store call.
 pub type StoreFuture<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
@@ -306,50 +307,6 @@ pub struct Piece {
     pub max_timestamp: i64,
 }
 
-/// What compaction leaves of a batch.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Left {
-    /// All of it.
-    Whole,
-    /// Nothing: the next batch that is left answers for its offsets.
-    Nothing,
-    /// This batch in its place, of the same base and last offset.
-    Batch(Bytes),
-}
-
-/// Decides what is left of the batches of one log. The answer depends on nothing but the batch: a
-/// store may ask twice, and in any order.
-pub trait Sieve: Send + Sync + Debug + 'static {
-    /// What is left of `batch`.
-    fn sift(&self, batch: &StoredBatch) -> Left;
-}
-
-/// A log whose settled batches are to be sifted.
-#[derive(Debug, Clone)]
-pub struct Rewrite {
-    /// The log.
-    pub log: LogId,
-    /// The epoch under which the caller acquired the log.
-    pub epoch: LeaderEpoch,
-    /// Batches that end at or behind it stay as they are.
-    pub upto: i64,
-    /// Whether what is being written is closed first, so that all below `upto` is settled.
-    pub seal: bool,
-    /// What is left of a batch.
-    pub sieve: Arc<dyn Sieve>,
-}
-
-/// How far sifting came.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Rewritten {
-    /// All below it was sifted.
-    pub upto: i64,
-    /// Bytes of the sifted batches before.
-    pub bytes_before: u64,
-    /// Bytes of what is left of them.
-    pub bytes_after: u64,
-}
-
 /// A shard that was opened.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShardInfo {
@@ -463,7 +420,7 @@ pub trait LogStore: Send + Sync + Debug + 'static {
     /// one or the new one, and offsets stay what they were. A read from an offset that is gone
     /// finds the next batch that is left; the last batch of a part, and the last one below
     /// [`Rewrite::upto`], stay without records if none is left of them. Where something failed in
-    /// the middle, the answer says how far it came.
+    /// the middle, the answer says how far it came. A damaged part is passed over.
     ///
     /// # Errors
     /// [`StoreError::Fenced`] when the log is another's; nothing was changed then or later.

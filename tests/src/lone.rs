@@ -50,6 +50,7 @@ pub fn config() -> BootConfig {
                 enable: false,
                 backoff: Duration::from_secs(15),
                 dedupe_bytes: 1 << 20,
+                bytes_per_second: None,
             },
             topic_defaults: TopicRules::default(),
             groups: GroupConfig::default(),

@@ -448,10 +448,11 @@ async fn together(handle: &tokio::runtime::Handle) {
         },
         budget: 1 << 20,
         may_seal: true,
+        bytes_per_second: None,
     };
     let mut told = Vec::new();
     let each = leds.iter().map(Arc::clone);
-    compact_together(each, &|_| Some(pass), &mut |led, done| {
+    compact_together(each, Arc::new(move |_| Some(pass)), &mut |led, done| {
         told.push((led.id().partition, done.unwrap().unwrap().rewritten.upto));
     })
     .await;
@@ -840,6 +841,7 @@ impl History {
                 self.rng.usize(1..600)
             },
             may_seal: self.rng.bool(),
+            bytes_per_second: None,
         };
         let now = self.clock.wall_ms();
         for sent in &mut self.sent {

@@ -77,6 +77,7 @@ impl Broker {
         if validate_only || configs == served.configs {
             return Ok(());
         }
+        self.make_way().await;
         let topic = self.catalogue.alter_configs(id, configs).await?;
         self.refresh(topic).await;
         Ok(())
@@ -110,6 +111,7 @@ impl Broker {
         if validate_only || configs == current {
             return Ok(());
         }
+        self.make_way().await;
         self.catalogue.alter_broker_configs(name, configs).await?;
         self.follow_broker_configs().await;
         Ok(())

@@ -1,9 +1,10 @@
 //! Looks at the partitions of compacted topics now and then, and compacts those that need it.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
-use store_adapter::ids::ShardId;
+use store_adapter::ids::{LogId, ShardId};
 use store_adapter::runtime::BoxFuture;
 
 use super::Broker;
@@ -22,6 +23,8 @@ pub struct CleanerConfig {
     pub backoff: std::time::Duration,
     /// `log.cleaner.dedupe.buffer.size`.
     pub dedupe_bytes: usize,
+    /// `log.cleaner.io.max.bytes.per.second`; `None` is no limit.
+    pub bytes_per_second: Option<NonZeroU64>,
 }
 
 impl Broker {
@@ -48,26 +51,36 @@ impl Broker {
                 };
                 looks = looks.saturating_add(1);
                 told = told || broker.tells_that_nothing_is_compacted();
-                let mut sealed = false;
-                let may_seal = looks >= SEAL_EVERY;
-                for partitions in broker.compacted().into_values() {
-                    let pass = |partition: &Partition| broker.pass_of(partition, may_seal);
-                    let mut tell = |partition: &Partition, done| {
-                        sealed |= matches!(&done, Ok(Some(Compacted { sealed: true, .. })));
-                        broker.note(partition, done);
-                    };
-                    tokio::select! {
-                        biased;
-                        () = stopping.cancelled() => return,
-                        () = compact_together(partitions, &pass, &mut tell) => {}
-                    }
-                }
+                let sealed = tokio::select! {
+                    biased;
+                    () = stopping.cancelled() => return,
+                    sealed = broker.compact(looks >= SEAL_EVERY) => sealed,
+                };
                 if sealed {
                     looks = 0;
                 }
             }
         });
         drop(self.env.runtime.spawn_io("compaction", task));
+    }
+
+    /// One look at all compacted partitions; whether it had a file closed.
+    async fn compact(self: &Arc<Self>, may_seal: bool) -> bool {
+        let began = self.env.clock.monotonic();
+        let (mut sealed, mut uncleanable) = (false, 0);
+        let mut tell = |partition: &Partition, done| {
+            sealed |= matches!(&done, Ok(Some(Compacted { sealed: true, .. })));
+            uncleanable += i64::from(partition.is_uncleanable());
+            self.note(partition, done);
+        };
+        for partitions in self.compacted().into_values() {
+            let broker = Arc::downgrade(self);
+            let pass_of = move |log| broker.upgrade()?.pass_of(log, may_seal);
+            compact_together(partitions, Arc::new(pass_of), &mut tell).await;
+        }
+        let took = self.env.clock.monotonic().saturating_sub(began);
+        self.compactions.looked(took, uncleanable);
+        sealed
     }
 
     /// Says that the store does not compact, if it does not and somebody wants it to.
@@ -105,14 +118,15 @@ impl Broker {
     }
 
     /// How a partition is to be compacted as its topic is now; `None`: not at all.
-    fn pass_of(&self, partition: &Partition, may_seal: bool) -> Option<CompactionPass> {
-        let topic = self.topic_by_id(partition.id().topic)?;
+    fn pass_of(&self, log: LogId, may_seal: bool) -> Option<CompactionPass> {
+        let topic = self.topic_by_id(log.topic)?;
         let compacted = topic.rules.compact && topic.reclaims();
         compacted.then_some(CompactionPass {
             rules: topic.rules.compaction,
             retention: topic.rules.retention,
             budget: self.config.cleaner.dedupe_bytes,
             may_seal,
+            bytes_per_second: self.config.cleaner.bytes_per_second,
         })
     }
 

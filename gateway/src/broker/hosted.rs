@@ -213,11 +213,16 @@ impl Broker {
         }
     }
 
-    /// Deletes a topic: the tombstone is durable before the topic stops being served.
-    pub(crate) async fn delete_topic(&self, id: Uuid) -> Result<(), TopicError> {
+    /// Before something is written that may be the way out of a full disk.
+    pub(super) async fn make_way(&self) {
         if let Some(space) = &self.space {
             space.make_way().await;
         }
+    }
+
+    /// Deletes a topic: the tombstone is durable before the topic stops being served.
+    pub(crate) async fn delete_topic(&self, id: Uuid) -> Result<(), TopicError> {
+        self.make_way().await;
         let _one_at_a_time = self.hosted.changing.lock().await;
         self.catalogue.delete(id).await?;
         self.unhost(id).await;

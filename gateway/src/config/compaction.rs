@@ -1,5 +1,6 @@
 //! Compaction: `log.cleanup.policy` and `log.cleaner.*`.
 
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 use super::settings::{ConfigError, Settings};
@@ -39,10 +40,20 @@ pub(super) fn has(settings: &Settings, policy: &str) -> bool {
 /// # Errors
 /// As of the keys.
 pub(super) fn cleaner(settings: &Settings) -> Result<CleanerConfig, ConfigError> {
+    let name = "log.cleaner.io.max.bytes.per.second";
+    let rate = settings.get(name).value.parse::<f64>();
+    let rate = rate.map_err(|_| settings.refuse(name, "a number"))?;
+    #[allow(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "it saturates"
+    )]
+    let rate = rate as u64;
     Ok(CleanerConfig {
         enable: settings.is("log.cleaner.enable"),
         backoff: Duration::from_millis(settings.number("log.cleaner.backoff.ms")?),
         dedupe_bytes: settings.number("log.cleaner.dedupe.buffer.size")?,
+        bytes_per_second: NonZeroU64::new(rate).filter(|_| rate < u64::MAX),
     })
 }
 
@@ -66,6 +77,7 @@ mod tests {
         assert!(cleaner.enable);
         assert_eq!(cleaner.backoff, Duration::from_secs(15));
         assert_eq!(cleaner.dedupe_bytes, 128 << 20);
+        assert_eq!(cleaner.bytes_per_second, None);
     }
 
     #[test]
@@ -87,11 +99,13 @@ mod tests {
             ("log.cleaner.enable", "false"),
             ("log.cleaner.backoff.ms", "5"),
             ("log.cleaner.dedupe.buffer.size", "2097152"),
+            ("log.cleaner.io.max.bytes.per.second", "1.5E6"),
         ]));
         let cleaner = cleaner.unwrap();
         assert!(!cleaner.enable);
         assert_eq!(cleaner.backoff, Duration::from_millis(5));
         assert_eq!(cleaner.dedupe_bytes, 2 << 20);
+        assert_eq!(cleaner.bytes_per_second, NonZeroU64::new(1_500_000));
         for (given, compact, delete) in [
             ("delete", false, true),
             ("compact", true, false),
@@ -114,6 +128,8 @@ mod tests {
             ("log.cleaner.max.compaction.lag.ms", "0"),
             ("log.cleaner.delete.retention.ms", "-1"),
             ("log.cleaner.dedupe.buffer.size", "1000"),
+            ("log.cleaner.io.max.bytes.per.second", "0"),
+            ("log.cleaner.io.max.bytes.per.second", "NaN"),
             ("log.cleanup.policy", "sweep"),
         ] {
             assert!(of(&[(name, value)]).check().is_err(), "{name}={value}");

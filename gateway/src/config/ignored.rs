@@ -12,7 +12,7 @@ pub(super) const FAMILIES: &[(&str, &str)] = &[
     ("log.flush.", "`flush.policy` says when a batch is durable"),
     (
         "log.cleaner.",
-        "compaction is one task, slower than the disk and without buffers of its own",
+        "compaction is one task, which works half of the time, without buffers of its own",
     ),
     ("log.index.", "the index has no files of Kafka's form"),
     ("log.preallocate", OWN_FILES),

@@ -24,6 +24,8 @@ pub enum Kind {
     },
     /// A number from 0 to 1.
     Ratio,
+    /// A number of at least 1, whole or not.
+    Rate,
     /// `true` or `false`.
     Bool,
     /// Any text.
@@ -40,6 +42,7 @@ impl Kind {
         match self {
             Self::Int { min, max } => format!("a whole number from {min} to {max}"),
             Self::Ratio => "a number from 0 to 1".to_owned(),
+            Self::Rate => "a number from 1 on".to_owned(),
             Self::Bool => "true or false".to_owned(),
             Self::Text => "text".to_owned(),
             Self::Choice(choices) => {
@@ -218,7 +221,8 @@ const KEYS: &[Key] = &[
             max: 1 << 40,
         },
         "134217728",
-        "Size at which a journal file is closed and the next one begun.",
+        "Size at which a journal file is closed and the next one begun. With \
+         `journal.reserved.bytes` -1, a sixteenth of the file system if that is less.",
     ),
     used(
         "num.partitions",

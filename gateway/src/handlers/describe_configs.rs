@@ -246,7 +246,7 @@ fn of_broker(broker: &Broker, name: &'static str, key: &'static Key) -> Describe
     let own_type = || match key.kind {
         Kind::Int { max, .. } if max > i64::from(i32::MAX) => ConfigType::Long,
         Kind::Int { .. } => ConfigType::Int,
-        Kind::Ratio => ConfigType::Double,
+        Kind::Ratio | Kind::Rate => ConfigType::Double,
         Kind::Bool => ConfigType::Boolean,
         Kind::Text | Kind::Choice(_) | Kind::Any => ConfigType::String,
     };

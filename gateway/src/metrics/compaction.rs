@@ -1,6 +1,10 @@
 //! What compaction did.
 
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
 use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 
 use crate::partition::Compacted;
@@ -11,17 +15,32 @@ pub struct Compactions {
     passes: Counter,
     before: Counter,
     after: Counter,
+    uncleanable: Gauge,
+    last_look: Gauge<f64, AtomicU64>,
 }
 
 impl Compactions {
-    /// Counts a pass.
+    /// Counts a pass, unless it came to nothing.
     pub fn count(&self, done: &Compacted) {
-        self.passes.inc();
+        self.passes
+            .inc_by(u64::from(done.rewritten.bytes_before > 0));
         self.before.inc_by(done.rewritten.bytes_before);
         self.after.inc_by(done.rewritten.bytes_after);
     }
 
+    /// Notes a look at all partitions: how long it took, and how many it could not compact.
+    pub fn looked(&self, took: Duration, uncleanable: i64) {
+        self.last_look.set(took.as_secs_f64());
+        self.uncleanable.set(uncleanable);
+    }
+
     pub(super) fn register(&self, r: &mut Registry) {
+        let help = "Partitions that can't be compacted, or not all of them: damage, or no room";
+        let uncleanable = self.uncleanable.clone();
+        r.register("compaction_uncleanable_partitions", help, uncleanable);
+        let help = "How long compaction took for all partitions the last time";
+        let last_look = self.last_look.clone();
+        r.register_with_unit("compaction_last_look", help, Unit::Seconds, last_look);
         let help = "Partitions that compaction went through";
         r.register("compactions", help, self.passes.clone());
         let rows = [

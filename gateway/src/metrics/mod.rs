@@ -521,6 +521,7 @@ mod tests {
         sources.history.dropped.store(6, Ordering::Relaxed);
         sources.syncs.directories.store(7, Ordering::Relaxed);
         let rewritten = store_adapter::store::Rewritten {
+            unsifted_upto: None,
             upto: 1,
             bytes_before: 9,
             bytes_after: 8,

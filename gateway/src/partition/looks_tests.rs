@@ -72,6 +72,7 @@ async fn compaction_looks_at_no_piece_while_too_little_is_new() {
         retention: RetentionRules::default(),
         budget: 1 << 20,
         may_seal: true,
+        bytes_per_second: None,
     };
     for _ in 0..2 {
         let done = led.compact(pass(WHOLE, i64::MAX)).await;
@@ -99,21 +100,26 @@ async fn what_is_not_to_be_compacted_any_more_stays() {
         retention: RetentionRules::default(),
         budget: 1 << 20,
         may_seal: true,
+        bytes_per_second: None,
     };
     let (_, led) = filled().await;
-    // What the configs are when it is looked at, and before anything goes.
-    for (looked, then, goes) in [
-        (Some(0), None, false),
-        (Some(0), Some(5), false),
-        (None, Some(0), false),
-        (Some(0), Some(0), true),
+    // What the configs are when it is looked at, handed over, and before a part is replaced.
+    for (configs, goes) in [
+        ([Some(0), None, None], false),
+        ([Some(0), Some(5), Some(5)], false),
+        ([None, Some(0), Some(0)], false),
+        ([Some(0), Some(0), None], false),
+        ([Some(0), Some(0), Some(5)], false),
+        ([Some(5), Some(0), Some(0)], true),
     ] {
-        let answers = Mutex::new(vec![then, looked]);
-        let pass_of = |_: &Partition| answers.lock().pop().flatten().map(pass);
-        let mut done = Vec::new();
-        let mut tell = |_: &Partition, one: Result<Option<Compacted>, TrimError>| done.push(one);
-        compact_together([Arc::clone(&led)], &pass_of, &mut tell).await;
-        let gone = done.iter().any(|one| matches!(one, Ok(Some(_))));
-        assert_eq!(gone, goes, "{looked:?}, {then:?}: {done:?}");
+        let answers = Mutex::new(configs.into_iter());
+        let pass_of = Arc::new(move |_| answers.lock().next().flatten().map(pass));
+        let mut gone = false;
+        let mut tell = |_: &Partition, one: Result<Option<Compacted>, TrimError>| {
+            gone |= one.unwrap().is_some_and(|done| done.rewritten.upto > 0);
+        };
+        compact_together([Arc::clone(&led)], pass_of, &mut tell).await;
+        assert_eq!(gone, goes, "{configs:?}");
+        assert!(!led.is_uncleanable());
     }
 }

@@ -52,8 +52,8 @@ use visible::UNCOUNTED;
 
 pub use append::{Appended, Ticket};
 pub use compaction::{
-    Aborted, Compacted, CompactionPass, CompactionRules, LastWritten, Look, NewestOffsets, Plan,
-    Planner, Scan, Survivors, WHOLE, compact_together, last_written,
+    Aborted, Compacted, CompactionPass, CompactionRules, LastWritten, Look, NewestOffsets, PassOf,
+    Plan, Planner, Scan, Survivors, WHOLE, compact_together, last_written,
 };
 pub use epochs::EpochEnd;
 pub use error::{AppendError, ReadError};

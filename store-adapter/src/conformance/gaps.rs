@@ -259,6 +259,7 @@ fn keeping(every: i64, epoch: LeaderEpoch) -> Rewrite {
         upto: UPTO,
         seal: true,
         sieve: Arc::new(Every(every)),
+        bytes_per_second: None,
     }
 }
 

@@ -71,6 +71,13 @@ impl Rewrites {
             .unwrap_or_default()
     }
 
+    /// Refuses what waits: it can't be done now, and whoever asks has other shards.
+    pub(super) fn refuse(&self, why: &str) {
+        for asked in self.take() {
+            answer(asked.reply, Err(StoreError::Unavailable(why.to_owned())));
+        }
+    }
+
     /// Refuses what waits and what comes.
     pub(super) fn close(&self) {
         for asked in self.waiting.lock().take().unwrap_or_default() {

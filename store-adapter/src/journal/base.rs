@@ -4,6 +4,7 @@
 use super::file::FileId;
 use super::files::path;
 use super::index::Hint;
+use super::read::Read;
 use super::sources::Source;
 use crate::store::StoreError;
 
@@ -27,9 +28,18 @@ impl Base {
         hint.filter(|_| self.mends || !unsynced)
     }
 
-    /// Whether the checkpoint of `source` is damaged, and nothing is missing for all that.
-    pub(crate) fn mends(&self, source: &Source) -> bool {
-        self.mends && self.file == Some(source.id)
+    /// Notes the damage of `source` that the hint shows: a checkpoint for which it stands, and an
+    /// end before a round that was durable, which in the file itself looks like a torn tail.
+    pub(crate) fn judge(&self, source: &Source, read: &mut Read) {
+        if self.mends && self.file == Some(source.id) {
+            read.found_damaged("the checkpoint");
+        }
+        if self
+            .hint(source)
+            .is_some_and(|hint| hint.anchor.end > read.data_end)
+        {
+            read.found_damaged("acknowledged batches are lost: the end");
+        }
     }
 
     /// Whether the file has an owner's epoch behind that of `source`.

@@ -20,6 +20,12 @@ pub(super) struct Needed {
     pub(super) extents: Vec<Extent>,
 }
 
+/// How many bytes that is.
+pub(super) fn bytes_of(needed: &[Needed]) -> u64 {
+    let extents = needed.iter().flat_map(|one| &one.extents);
+    extents.map(|extent| u64::from(extent.bytes)).sum()
+}
+
 /// Where the data of a closed file ends.
 pub(super) async fn data_len(files: &Files, id: FileId) -> Result<u64, VolumeError> {
     let Some(closed) = files.closed_file(id) else {

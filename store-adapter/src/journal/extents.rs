@@ -13,6 +13,7 @@
 //! bytes: the span stands for them.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -74,6 +75,15 @@ impl Extent {
     /// Position behind the last frame.
     pub(crate) fn end(&self) -> u64 {
         self.position.saturating_add(u64::from(self.span))
+    }
+
+    /// Makes `part` of its file hold it too, if it begins in it or at most `gap` bytes behind: by
+    /// how many bytes that has grown.
+    pub(crate) fn widen(&self, part: &mut Range<u64>, gap: u64) -> Option<u64> {
+        let near = (part.start..=part.end.saturating_add(gap)).contains(&self.position);
+        let more = near.then(|| self.end().saturating_sub(part.end))?;
+        part.end += more;
+        Some(more)
     }
 
     /// What it is to who decides what is to be deleted.
@@ -329,7 +339,15 @@ impl LogIndex {
 
     /// Whether something of it lies in the closed file `id`.
     pub(crate) fn has(&self, id: FileId) -> bool {
-        self.sealed.iter().any(|segment| segment.file == id)
+        self.segment(id).is_some()
+    }
+
+    /// What of it lies in the closed file `id`. The order of offsets is that of the files.
+    pub(crate) fn segment(&self, id: FileId) -> Option<&Segment> {
+        let at = self
+            .sealed
+            .binary_search_by_key(&id, |segment| segment.file);
+        self.sealed.get(at.ok()?)
     }
 
     /// What lay in `files`, which follow one another, lies in the first of them: `now`. Nothing

@@ -11,11 +11,14 @@ use tokio_util::sync::CancellationToken;
 use super::extents::from_offset;
 use super::file::FileId;
 use super::files::Closed;
+use super::left_alone::LeftAlone;
 use super::rewrite::Rewriter;
-use crate::volume::VolumeFile;
+use crate::volume::{SpaceWatch, VolumeFile};
 
 /// A file is left alone while less than this part of a full one would be given back.
 const LEAST_PART: u64 = 16;
+/// Files of so few bytes together are joined however these are spread over them.
+const SMALL_RUN: u64 = 1 << 20;
 
 /// What the writer tells whoever gives space back.
 #[derive(Debug)]
@@ -46,7 +49,7 @@ impl Garbage {
 }
 
 impl Rewriter {
-    /// Whether most of the file that is being written is not needed any more, and enough of it. It
+    /// Whether enough of the file that is being written is not needed any more to copy the rest. It
     /// would be closed only when it is full: never where appends are refused for want of space.
     pub(super) fn is_current_garbage(&self) -> bool {
         let written = self.garbage.written.load(Ordering::Relaxed);
@@ -63,13 +66,29 @@ impl Rewriter {
             active.map(|extent| u64::from(extent.bytes)).sum::<u64>()
         });
         let needed: u64 = needed.sum();
-        needed < written / 2 && written - needed >= least
+        self.is_worth(needed, written) && written - needed >= least
+    }
+
+    /// Whether `needed` bytes are copied to get the rest of `len` back: less than half of them, and
+    /// three quarters where appends wait for the room.
+    pub(super) fn is_worth(&self, needed: u64, len: u64) -> bool {
+        needed
+            < if self.is_full() {
+                len - len / 4
+            } else {
+                len / 2
+            }
+    }
+
+    /// Whether appends wait for room.
+    pub(super) fn is_full(&self) -> bool {
+        self.config.space.as_ref().is_some_and(SpaceWatch::is_full)
     }
 
     /// The file of which most is given back, if that is worth it.
     pub(super) fn pick(
         &self,
-        left_alone: &[FileId],
+        left_alone: &LeftAlone,
         passed: &[FileId],
     ) -> Option<(FileId, Closed)> {
         let least = self.config.segment_bytes / LEAST_PART;
@@ -77,7 +96,7 @@ impl Rewriter {
         let freed = files.filter_map(|(id, closed, needed)| {
             let needed = needed?;
             let freed = closed.len.checked_sub(needed)?;
-            let worth = needed < closed.len / 2 && freed >= least;
+            let worth = self.is_worth(needed, closed.len) && freed >= least;
             (worth && !passed.contains(&id)).then_some((freed, id, closed))
         });
         freed
@@ -87,7 +106,10 @@ impl Rewriter {
 
     /// The closed files that somebody needs, in order, with about how many bytes of each; `None` of
     /// one that has to stay as it is. One that nobody needs is about to be unlinked.
-    fn wanted(&self, left_alone: &[FileId]) -> Vec<(FileId, Closed, Option<u64>)> {
+    fn wanted(&self, left_alone: &LeftAlone) -> Vec<(FileId, Closed, Option<u64>)> {
+        // Before the logs: one that is closed meanwhile would seem to be needed by nobody, and the
+        // files around it to follow one another.
+        let files = self.files.closed(self.shard.id).into_iter();
         let mut needed = BTreeMap::new();
         let mut pinned = BTreeSet::new();
         for log in self.registry.all() {
@@ -102,10 +124,9 @@ impl Rewriter {
                 }
             }
         }
-        let files = self.files.closed(self.shard.id).into_iter();
         let files = files.filter_map(|(id, closed)| {
             let needed = *needed.get(&id)?;
-            let free = !left_alone.contains(&id) && !pinned.contains(&id);
+            let free = !left_alone.has(id) && !pinned.contains(&id);
             let free = free && !self.files.is_damaged(id);
             Some((id, closed, free.then_some(needed)))
         });
@@ -113,7 +134,7 @@ impl Rewriter {
     }
 
     /// The run of so many small files with the fewest bytes.
-    pub(super) fn small_files(&self, left_alone: &[FileId]) -> Option<Vec<FileId>> {
+    pub(super) fn small_files(&self, left_alone: &LeftAlone) -> Option<Vec<FileId>> {
         let count = self.config.join_files.max(2);
         let mut run: VecDeque<(FileId, u64)> = VecDeque::new();
         let mut best: Option<(u64, Vec<FileId>)> = None;
@@ -128,7 +149,9 @@ impl Rewriter {
             run.push_back((id, needed));
             let bytes = run.iter().map(|(_, needed)| needed).sum();
             let fewer = best.as_ref().is_none_or(|(least, _)| bytes < *least);
-            if run.len() == count && bytes <= self.config.segment_bytes && fewer {
+            // A large file is not copied again for each few small ones behind it.
+            let even = bytes <= SMALL_RUN || run.iter().all(|(_, needed)| *needed <= bytes / 2);
+            if run.len() == count && bytes <= self.config.segment_bytes && even && fewer {
                 best = Some((bytes, run.iter().map(|(id, _)| *id).collect()));
             }
         }

@@ -7,7 +7,7 @@
 //! offsets, as before.
 //!
 //! Until the others are gone, batches lie in two files: an opening takes those of the earlier one
-//! (`index_logs`). So nothing may be changed in the others once the joined one may have its place:
+//! (`index_logs`). So nothing may be sifted in the others once the joined one may have its place:
 //! they might come back without it.
 
 use std::sync::Arc;
@@ -15,16 +15,19 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use super::asked::closed;
+use super::copying::bytes_of;
 use super::extents::Segment;
 use super::file::FileId;
+use super::left_alone::LeftAlone;
 use super::queue::{Command, Reply, answer};
 use super::rewrite::{Failed, Rewriter};
-use super::sift::Sifters;
+use super::sifter::Sifters;
 use super::writer::Writer;
 use crate::batch::BatchHeader;
 use crate::fault::{Fault, planted};
 use crate::ids::LogId;
 use crate::rebuild::is_filler;
+use crate::runtime::Pace;
 use crate::store::{Left, Sieve, StoreError, StoredBatch};
 
 /// What became of a file that was to be joined with others.
@@ -56,10 +59,10 @@ impl Rewriter {
     /// shard has ended.
     ///
     /// `unsettled` is a file of which it is not known whether it was joined. Until it is, nothing
-    /// else of the shard may be written anew.
+    /// of the shard may be compacted or joined.
     pub(super) async fn join(
         &self,
-        left_alone: &mut Vec<FileId>,
+        left_alone: &mut LeftAlone,
         unsettled: &mut Option<FileId>,
     ) -> Result<bool, Failed> {
         let Some(run) = self.small_files(left_alone) else {
@@ -102,20 +105,22 @@ impl Rewriter {
     /// Whether that is so by now. An error: the shard has ended.
     pub(super) async fn settle(
         &self,
-        left_alone: &mut Vec<FileId>,
+        left_alone: &mut LeftAlone,
         unsettled: &mut Option<FileId>,
     ) -> Result<bool, Failed> {
         let Some(id) = *unsettled else {
             return Ok(true);
         };
-        let outcome = match self.needed(id).await {
-            Ok(needed) => {
-                let mut sifters = Sifters::default();
-                self.replace(&[id], &needed, &mut sifters).await
-            }
-            Err(failed) => Err(failed),
+        if left_alone.has(id) {
+            return Ok(false);
+        }
+        let outcome = async {
+            let needed = self.needed(id).await?;
+            // Compaction waits for it, so it may take all there is.
+            self.check_room(bytes_of(&needed), u64::MAX).await?;
+            self.replace_unsifted(id, &needed).await
         };
-        match outcome {
+        match outcome.await {
             Ok(()) => {
                 *unsettled = None;
                 self.tell(id, Vec::new(), Vec::new()).await?;
@@ -134,18 +139,18 @@ impl Rewriter {
         for id in run {
             needed.extend(self.needed(*id).await?);
         }
-        needed.sort_by_key(|one| (one.log, one.file));
+        let len = run.iter().map(|id| self.files.closed_len(*id)).sum();
+        self.check_room(bytes_of(&needed), len).await?;
         let fillers: Arc<dyn Sieve> = Arc::new(Fillers);
         let logs = needed.iter().map(|one| one.log);
-        let mut sifters = Sifters::all(logs, &fillers);
-        self.replace(run, &needed, &mut sifters).await?;
-        let Some((into, others)) = run.split_first() else {
-            return Ok(());
-        };
-        let index = self.files.index(*into).await?;
-        let logs = index.logs.iter();
-        let logs = logs.filter_map(|(log, all)| Some((*log, Segment::of(*into, all)?)));
-        self.tell(*into, others.to_vec(), logs.collect()).await
+        let mut sifters = Sifters::of(logs.map(|log| (log, Arc::clone(&fillers), None)));
+        let mut pace = Pace::new(&self.env.clock, None);
+        let logs = self.replace(run, &needed, &mut sifters, &mut pace).await?;
+        // It has their place: nothing may fail before the writer knows.
+        match run.split_first() {
+            Some((into, others)) => self.tell(*into, others.to_vec(), logs).await,
+            None => Ok(()),
+        }
     }
 
     /// Tells the writer what became of `into`. An error: the shard has ended.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use tokio::sync::mpsc;
 
@@ -9,10 +10,13 @@ use super::file::FileId;
 use super::files::{Files, path};
 use super::index::{Changes, Checkpointer, IndexChange, IndexStore, forget_file};
 use crate::ids::ShardId;
+use crate::runtime::Clock;
 use crate::volume::{VolumeError, VolumeFile};
 
 /// Jobs that may wait before the writer waits too.
 pub(crate) const JOBS_MAX: usize = 64;
+/// When files that could not be unlinked are tried again.
+const RETRY: Duration = Duration::from_secs(5);
 
 /// One job.
 #[derive(Debug)]
@@ -33,11 +37,14 @@ struct Needless {
     behind: Option<Arc<dyn VolumeFile>>,
     /// Its bytes, once it was forgotten.
     freed: Option<u64>,
+    /// Whether it was said that it stays.
+    told: bool,
 }
 
 /// Does jobs in order until the writer is gone.
 pub(crate) async fn run(
     files: Arc<Files>,
+    clock: Arc<dyn Clock>,
     shard: ShardId,
     all: Arc<AtomicBool>,
     mut jobs: mpsc::Receiver<Job>,
@@ -45,7 +52,20 @@ pub(crate) async fn run(
     let index = Arc::clone(files.local());
     let mut checkpointer = Checkpointer::new(shard);
     let mut stay = Vec::new();
-    while let Some(job) = jobs.recv().await {
+    let mut retry = None;
+    loop {
+        let job = tokio::select! {
+            biased;
+            job = jobs.recv() => job,
+            () = async { retry.get_or_insert_with(|| clock.sleep(RETRY)).await },
+                if !stay.is_empty() =>
+            {
+                retry = None;
+                stay = remove_all(&files, stay).await;
+                continue;
+            }
+        };
+        let Some(job) = job else { return };
         match job {
             Job::Sync(file) => {
                 if let Err(error) = file.sync_data().await {
@@ -58,6 +78,7 @@ pub(crate) async fn run(
                     id,
                     behind,
                     freed: None,
+                    told: false,
                 });
                 stay = remove_all(&files, stay).await;
             }
@@ -71,33 +92,23 @@ pub(crate) async fn run(
     }
 }
 
-/// Unlinks files that nothing needs; those that stay are tried again with the next one.
+/// Unlinks files that nothing needs; returns those that stay.
 async fn remove_all(files: &Files, needless: Vec<Needless>) -> Vec<Needless> {
     let mut stay = Vec::new();
     for mut one in needless {
         if let Err(error) = one.remove(files).await {
-            let path = path(one.id);
-            tracing::warn!(%path, %error, "a journal file that nothing needs stays for now");
+            if !std::mem::replace(&mut one.told, true) {
+                let path = path(one.id);
+                tracing::warn!(%path, %error, "a journal file that nothing needs stays for now");
+            }
             stay.push(one);
         }
     }
     stay
 }
 
-/// Unlinks a file that nothing needs; while it is being written anew, whoever does that will.
-pub(crate) async fn remove(files: &Files, id: FileId) {
-    let mut needless = Needless {
-        id,
-        behind: None,
-        freed: None,
-    };
-    if let Err(error) = needless.remove(files).await {
-        let path = path(id);
-        tracing::warn!(%path, %error, "a journal file that nothing needs stays");
-    }
-}
-
 impl Needless {
+    /// Unlinks it; while it is being written anew, whoever does that asks again.
     async fn remove(&mut self, files: &Files) -> Result<(), VolumeError> {
         if let Some(behind) = &self.behind {
             behind.sync_data().await?;
@@ -115,6 +126,7 @@ impl Needless {
             _ => {}
         }
         let counters = files.counters();
+        counters.unlinked(path(self.id).as_str());
         counters.freed_bytes.fetch_add(freed, Ordering::Relaxed);
         apply(&**files.local(), &[forget_file(self.id)]);
         Ok(())

@@ -7,6 +7,7 @@
 //! then publishes and answers. Byte layout: `frame.rs` and docs/journal-format.md; opening:
 //! `recovery.rs`.
 
+mod ahead;
 mod asked;
 mod base;
 mod copying;
@@ -19,6 +20,7 @@ mod garbage;
 mod index;
 mod join;
 mod keeper;
+mod left_alone;
 mod newest;
 mod offline;
 mod opened;
@@ -35,8 +37,10 @@ mod roll;
 mod room;
 mod round;
 mod scan;
+mod seals;
 mod shard;
 mod sift;
+mod sifter;
 #[cfg(feature = "sled")]
 mod sled_index;
 mod sources;
@@ -44,6 +48,7 @@ mod store;
 mod table;
 mod through;
 mod walk;
+mod windows;
 mod writer;
 
 pub use index::{IndexChange, IndexError, IndexStore, MemoryIndex};
@@ -114,6 +119,11 @@ impl JournalCounters {
         self.damaged.lock().contains(path)
     }
 
+    /// Forgets a file that was unlinked: nobody needed it any more.
+    fn unlinked(&self, path: &str) {
+        self.damaged.lock().remove(path);
+    }
+
     /// Notes a damaged file; whether it was not known to be.
     fn damaged(&self, path: &str) -> bool {
         let mut damaged = self.damaged.lock();
@@ -132,8 +142,7 @@ pub struct JournalConfig {
     /// (`journal.segment.bytes`). Default 128 MiB.
     pub segment_bytes: u64,
     /// How many files in a row become one, once together they need no more than a full one has; at
-    /// least 2. Default 8: a batch moves once in each power of eight by which its file grows, and a
-    /// shard has some eight files for each full one.
+    /// least 2. Default 8.
     pub join_files: usize,
     /// Largest batch in bytes. Default 64 MiB.
     pub max_append: usize,

@@ -132,7 +132,7 @@ impl OfflineShard {
         let mut indexes = BTreeMap::new();
         for source in &sources {
             let orphan = base.outdates(source);
-            if source.is_unused() || (orphan && source.seal.is_none()) {
+            if source.is_unused() || (orphan && !source.is_inherited()) {
                 if !orphan {
                     source.refuse_damaged_header().await?;
                 }

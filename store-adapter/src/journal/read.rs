@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 
 use super::extents::{FileIndex, LogIndex, Segment};
 use super::file::FileId;
-use super::files::{Closed, Files, path};
+use super::files::{Closed, Files, journal_dir, path};
 use super::index::{Anchor, IndexStore, keep_file};
 use super::keeper::apply;
-use crate::ids::LogId;
+use crate::ids::{LogId, ShardId};
+use crate::store::StoreError;
 
 /// What one file gave.
 #[derive(Debug)]
@@ -35,7 +36,7 @@ pub(crate) struct Read {
 }
 
 impl Read {
-    /// Notes damage that takes nothing of what the file holds.
+    /// Notes damage for which no log is offline.
     pub(crate) fn found_damaged(&mut self, what: &str) {
         tracing::error!(path = %path(self.id), "{what} of a journal file is damaged");
         self.damaged = true;
@@ -60,5 +61,28 @@ impl Read {
         if let Some(anchor) = self.keep {
             apply(local, &[keep_file(self.id, anchor, &self.index)]);
         }
+    }
+}
+
+/// What is said of a log that misses batches from `offset` on: the damaged file that had them, or
+/// between which files they were.
+pub(crate) fn hole(shard: ShardId, reads: &[Read], log: &LogIndex, offset: i64) -> StoreError {
+    let at = log.sealed.partition_point(|segment| segment.base <= offset);
+    let file = |at: usize| log.sealed.get(at).map(|segment| segment.file);
+    let (before, behind) = (at.checked_sub(1).and_then(file), file(at));
+    let is_around = |id: FileId| Some(id) >= before && behind.is_none_or(|behind| id <= behind);
+    let why = format!("batches from offset {offset} on are missing");
+    let (path, why) =
+        if let Some(read) = reads.iter().find(|read| read.damaged && is_around(read.id)) {
+            (path(read.id), why)
+        } else {
+            let before = before.map_or_else(|| "the first".to_owned(), FileId::name);
+            let behind = behind.map_or_else(|| "the last".to_owned(), FileId::name);
+            let cause = format!("a file from {before} to {behind} is gone or cut short");
+            (journal_dir(shard), format!("{why}: {cause}"))
+        };
+    StoreError::Corrupt {
+        path: path.to_string(),
+        why,
     }
 }

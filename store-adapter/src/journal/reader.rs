@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use tokio::sync::{mpsc, oneshot};
 
+use super::ahead::read_ahead;
 use super::extents::{Extent, FileIndex, Place, SPAN_MAX, from_offset};
 use super::failing::read_error;
 use super::file::FileId;
@@ -25,7 +26,7 @@ const READ_MAX: u64 = 4 << 20;
 /// Least bytes worth a read.
 const READ_MIN: u64 = 64 << 10;
 /// Bytes of other logs between two extents that are read along with them.
-const GAP_MAX: u64 = 64 << 10;
+pub(super) const GAP_MAX: u64 = 64 << 10;
 /// Most extents that are looked at for one read.
 const EXTENTS_MAX: usize = 256;
 /// How often a read follows a place that moves.
@@ -179,13 +180,13 @@ async fn read_place(
     let index;
     let (file, version, extents) = match place {
         Some(Place::Active(file, extents)) => (*file, 0, &extents[..]),
-        Some(Place::Sealed(segment)) => {
+        Some(Place::Sealed(segment)) if segment.base <= taken.next => {
             let (version, found) = index_of(files, segment.file).await?;
             index = found;
             let extents = index.logs.get(&log.id).map_or(&[][..], Vec::as_slice);
             (segment.file, version, from_offset(extents, taken.next))
         }
-        None => return Err(missing(log, taken.next)),
+        _ => return Err(missing(log, taken.next)),
     };
     let trusting = match taken.passes {
         Some(_) => Some(opened(files, file).await?),
@@ -210,6 +211,9 @@ async fn read_place(
     };
     let before = (taken.next, taken.batches.len());
     let opened = opened(files, file).await?;
+    if matches!(place, Some(Place::Sealed(_))) {
+        read_ahead(&*opened.file, extents, taken);
+    }
     let bytes = read_at(files, (file, &opened), position, len).await?;
     Walk::new(log.id, file.seed(), position, &bytes).take(taken);
     opened.mark(taken.found.drain(..));
@@ -419,6 +423,7 @@ async fn find_in(
         max_bytes: usize::MAX,
         next: wanted.start.max(extent.base),
         upto: wanted.end.min(extent.last.saturating_add(1)),
+        ahead: 0,
         within: false,
         retries: 0,
         passes: None,

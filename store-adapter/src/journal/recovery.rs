@@ -12,7 +12,7 @@ use super::extents::LogIndex;
 use super::file::{FILE_HEADER_LEN, FileHeader, FileHeaderError, FileId};
 use super::files::{Files, journal_dir, path, shard_dir};
 use super::index::{self, Anchor, Hint};
-use super::read::Read;
+use super::read::{Read, hole};
 use super::round::checkpoint;
 use super::sources::{newer, open_sources, read_source};
 use super::table::{Replay, Table};
@@ -213,7 +213,7 @@ async fn recover(
     let mut dead = Vec::new();
     for source in &sources {
         let orphan = base.outdates(source);
-        if source.is_unused() || (orphan && source.seal.is_none()) {
+        if source.is_unused() || (orphan && !source.is_inherited()) {
             if !orphan && !source.has_vanished().await {
                 source.refuse_damaged_header().await?;
             }
@@ -224,9 +224,7 @@ async fn recover(
         let replay = base.replays(source).then_some(&mut replay);
         match read_source(source, replay, base.hint(source), request.files.local()).await {
             Ok(mut read) => {
-                if base.mends(source) {
-                    read.found_damaged("the checkpoint");
-                }
+                base.judge(source, &mut read);
                 read.keep_index(&**request.files.local());
                 read.settle(request.files, &mut indexes);
                 reads.push(read);
@@ -235,11 +233,13 @@ async fn recover(
             Err(error) => return Err(error),
         }
     }
-    drop(sources);
     make_durable(volume, request.shard, &reads).await?;
-    write_seals(&claim, request.shard, &reads, own.epoch, &seals).await?;
     let mut table = replay.finish();
     let refs = index_logs(request.shard, &mut table, &reads, &mut indexes);
+    let sealed = super::seals::next(&seals, own.epoch, (&sources, &reads), &table);
+    if sealed != seals {
+        write_seals(&claim, request.shard, &sealed).await?;
+    }
     let current = begin_own(request, own, file, &table, &reads).await?;
     claim.check().await.map_err(|error| owned_error(&error))?;
     let info = report(request, &table, &reads);
@@ -308,18 +308,9 @@ pub(crate) fn decode_seals(
 async fn write_seals(
     claim: &Claim,
     shard: ShardId,
-    reads: &[Read],
-    own: OwnerEpoch,
-    before: &BTreeMap<String, u64>,
+    seals: &BTreeMap<String, u64>,
 ) -> Result<(), StoreError> {
-    let lower = reads.iter().filter(|read| read.id.epoch < own);
-    let seals: BTreeMap<String, u64> = lower
-        .map(|read| (read.id.name(), read.closed.len))
-        .collect();
-    if seals == *before {
-        return Ok(());
-    }
-    let json = serde_json::to_vec(&seals).map_err(|error| StoreError::Corrupt {
+    let json = serde_json::to_vec(seals).map_err(|error| StoreError::Corrupt {
         path: seals_path(shard).to_string(),
         why: error.to_string(),
     })?;
@@ -409,15 +400,10 @@ pub(crate) fn index_logs(
         }
         let bounds = entry.bounds;
         if let Some(offset) = index.gap(bounds.start, bounds.end) {
-            let near = index.sealed.iter().rev().find(|s| s.base <= offset);
-            // Behind a file that is there, or in none that is.
-            let path = near
-                .map_or_else(|| journal_dir(shard), |s| path(s.file))
-                .to_string();
-            entry.damaged.get_or_insert(StoreError::Corrupt {
-                path,
-                why: format!("batches from offset {offset} on are missing"),
-            });
+            entry.only_hole = entry.damaged.is_none();
+            entry
+                .damaged
+                .get_or_insert_with(|| hole(shard, reads, index, offset));
         }
     }
     refs

@@ -4,7 +4,7 @@
 //! batches alone, once less than half of it is needed, and takes the old one's place by the
 //! owned-file primitive: whole and durable, under the same name, by one rename. So the order of
 //! files and offsets stays, a crash leaves the one or the other, and a fenced owner changes
-//! nothing. In the background, one file at a time, slower than the disk.
+//! nothing. In the background, one file at a time, for half of the time at most.
 //!
 //! Compaction goes the same way: the batches of some logs pass a sieve while their file is written
 //! anew (`sift.rs`).
@@ -14,33 +14,32 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::sync::mpsc;
 
-use super::copying::{Needed, Output, data_len};
-use super::extents::{Extent, FileIndex, Segment, from_offset};
+use super::copying::{Needed, Output, Taker, bytes_of, data_len};
+use super::extents::{FileIndex, Segment, from_offset};
 use super::file::{FILE_HEADER_LEN, FileHeader, FileId};
 use super::files::{Closed, Files, path};
 use super::garbage::Garbage;
+use super::keeper::Job;
+use super::left_alone::LeftAlone;
 use super::round::footer;
 use super::shard::{Log, Registry, Shard};
-use super::sift::Sifters;
-use super::{FlushPolicy, JournalConfig, keeper};
+use super::sifter::Sifters;
+use super::windows::Windows;
+use super::{FlushPolicy, JournalConfig};
 use crate::fault::{Fault, planted};
-use crate::runtime::Env;
+use crate::ids::LogId;
+use crate::runtime::{Env, Pace};
+use crate::volume::VolumeError;
 use crate::volume::owned::{Claim, Draft, OwnedError};
-use crate::volume::{VolumeError, VolumeFile};
 
 /// How long freed bytes gather before files are looked at.
 const GATHER: Duration = Duration::from_millis(200);
 /// When it is tried again after an error.
 const RETRY: Duration = Duration::from_secs(5);
-/// Bytes of one round of a file that is written anew.
+/// Bytes after which a round of a file that is written anew ends with its window.
 const ROUND_BYTES: usize = 1 << 20;
-/// Pause behind each round, and behind as much that is read: about 64 MiB/s at most.
-const PAUSE: Duration = Duration::from_millis(15);
-
-/// Bytes that were read since others could last use the disk.
-#[derive(Debug, Default)]
-pub(super) struct Pace(usize);
 
 /// Gives the space of one shard back.
 #[derive(Debug)]
@@ -52,6 +51,7 @@ pub(crate) struct Rewriter {
     pub(crate) shard: Arc<Shard>,
     pub(crate) claim: Arc<Claim>,
     pub(crate) garbage: Arc<Garbage>,
+    pub(crate) keeper: mpsc::Sender<Job>,
 }
 
 /// Why a file was not written anew.
@@ -63,6 +63,8 @@ pub(super) enum Failed {
     Ended,
     /// More of it is needed than was thought.
     NotWorth,
+    /// One of its logs is not to be sifted any more.
+    Withdrawn,
     /// There is no room for what is kept of it beside the old one.
     NoRoom,
     /// Nothing happened, and it may go better later.
@@ -101,7 +103,7 @@ impl Rewriter {
     }
 
     async fn work(&self) {
-        let mut left_alone = Vec::new();
+        let mut left_alone = LeftAlone::default();
         let mut unsettled = None;
         let mut again = false;
         loop {
@@ -128,13 +130,20 @@ impl Rewriter {
     /// ended.
     async fn look(
         &self,
-        left_alone: &mut Vec<FileId>,
+        left_alone: &mut LeftAlone,
         unsettled: &mut Option<FileId>,
     ) -> Result<bool, Failed> {
-        if !self.settle(left_alone, unsettled).await? {
+        let mut again = left_alone.wake(self.env.clock.monotonic(), |id| self.files.has(id));
+        let settled = self.settle(left_alone, unsettled).await?;
+        again |= self.is_current_garbage() && self.leave_current().await.is_err();
+        if !settled {
+            self.shard
+                .rewrites
+                .refuse("it is not known whether journal files were joined");
+            // What is trimmed or deleted stays so, whichever file comes back.
+            self.give_back(left_alone).await?;
             return Ok(true);
         }
-        let mut again = self.is_current_garbage() && self.leave_current().await.is_err();
         again |= self.sift(left_alone).await?;
         again |= self.give_back(left_alone).await?;
         Ok(again | self.join(left_alone, unsettled).await?)
@@ -142,7 +151,7 @@ impl Rewriter {
 
     /// Writes files anew of which little is needed; whether some may go better later. An error: the
     /// shard has ended.
-    pub(super) async fn give_back(&self, left_alone: &mut Vec<FileId>) -> Result<bool, Failed> {
+    pub(super) async fn give_back(&self, left_alone: &mut LeftAlone) -> Result<bool, Failed> {
         let mut again = false;
         // Files that this pass is done with, whatever came of it.
         let mut passed = Vec::new();
@@ -160,16 +169,16 @@ impl Rewriter {
     }
 
     /// Says why a file was not written anew; whether it may go better later.
-    pub(super) fn note(&self, id: FileId, failed: Failed, left_alone: &mut Vec<FileId>) -> bool {
+    pub(super) fn note(&self, id: FileId, failed: Failed, left_alone: &mut LeftAlone) -> bool {
         let path = path(id);
         match failed {
-            Failed::Ended | Failed::NotWorth => false,
+            Failed::Ended | Failed::NotWorth | Failed::Withdrawn => false,
             Failed::Damaged(id) => {
                 if self.files.damaged(id) {
                     let path = super::files::path(id);
                     tracing::error!(%path, "a journal file is damaged; it is kept");
                 }
-                left_alone.push(id);
+                left_alone.damaged(id);
                 false
             }
             Failed::NoRoom => {
@@ -182,6 +191,10 @@ impl Rewriter {
             }
             Failed::Step(error) => {
                 tracing::warn!(%path, %error, "a journal file could not be written anew");
+                // Room may be there any moment.
+                if !matches!(error, VolumeError::NoSpace { .. }) {
+                    left_alone.failed(id, self.env.clock.monotonic());
+                }
                 true
             }
         }
@@ -189,37 +202,49 @@ impl Rewriter {
 
     async fn rewrite(&self, id: FileId, len: u64) -> Result<(), Failed> {
         let needed = self.needed(id).await?;
-        if bytes_of(&needed) >= len / 2 {
+        if !self.is_worth(bytes_of(&needed), len) {
             return Err(Failed::NotWorth);
         }
-        let mut sifters = Sifters::default();
-        self.replace(&[id], &needed, &mut sifters).await
+        self.check_room(bytes_of(&needed), len).await?;
+        self.replace_unsifted(id, &needed).await
+    }
+
+    /// Whether there is room for `kept` bytes that are to take the place of `len`.
+    pub(super) async fn check_room(&self, kept: u64, len: u64) -> Result<(), Failed> {
+        let Ok(space) = self.files.volume().space().await else {
+            return Ok(());
+        };
+        let fits = if self.is_worth(kept, len) {
+            self.config.reserve.has_room_to_free(kept, space)
+        } else {
+            self.config.reserve.has_room_for(kept, space)
+        };
+        fits.then_some(()).ok_or(Failed::NoRoom)
+    }
+
+    /// Writes a file anew with all that is needed of it.
+    pub(super) async fn replace_unsifted(
+        &self,
+        id: FileId,
+        needed: &[Needed],
+    ) -> Result<(), Failed> {
+        let (mut sifters, mut pace) = (Sifters::default(), Pace::new(&self.env.clock, None));
+        self.replace(&[id], needed, &mut sifters, &mut pace).await?;
+        Ok(())
     }
 
     /// Writes the first of `files`, which follow one another, anew with what is needed of all of
-    /// them, as far as the sieves leave it. It is in order of logs and files.
+    /// them, as far as the sieves leave it. What each log has in it then.
     pub(super) async fn replace(
         &self,
         files: &[FileId],
         needed: &[Needed],
         sifters: &mut Sifters,
-    ) -> Result<(), Failed> {
-        let kept = bytes_of(needed);
-        if let Ok(space) = self.files.volume().space().await {
-            let reserve = self.config.reserve;
-            let fits = if sifters.is_empty() {
-                // It is done to give space back.
-                reserve.has_room_to_free(kept, space)
-            } else {
-                reserve.has_room_for(kept, space)
-            };
-            if !fits {
-                return Err(Failed::NoRoom);
-            }
-        }
+        pace: &mut Pace,
+    ) -> Result<Vec<(LogId, Segment)>, Failed> {
         let header = self.header_over(files).await?;
         let draft = self.claim.begin().await?;
-        match self.fill(header, needed, sifters, &draft).await {
+        match self.fill(header, needed, sifters, &draft, pace).await {
             Ok((closed, index)) => self.put(files, closed, index, draft).await,
             Err(failed) => {
                 self.claim.abandon(draft).await;
@@ -278,9 +303,9 @@ impl Rewriter {
     }
 
     /// What the logs know of a file that was written anew: its real bytes, which were an estimate.
-    fn summarise(&self, id: FileId, index: &FileIndex) {
-        for (log, extents) in &index.logs {
-            let (Some(log), Some(now)) = (self.registry.get(*log), Segment::of(id, extents)) else {
+    fn summarise(&self, id: FileId, logs: &[(LogId, Segment)]) {
+        for &(log, now) in logs {
+            let Some(log) = self.registry.get(log) else {
                 continue;
             };
             let mut index = log.index.write();
@@ -293,7 +318,7 @@ impl Rewriter {
     fn has(&self, log: &Log, id: FileId) -> bool {
         let index = log.index.read();
         // One that is being sealed may still be the active file of some logs.
-        let sealed = index.sealed.iter().any(|segment| segment.file == id);
+        let sealed = index.has(id);
         log.shard.id == self.shard.id && (sealed || index.active_file == Some(id))
     }
 
@@ -304,32 +329,24 @@ impl Rewriter {
         needed: &[Needed],
         sifters: &mut Sifters,
         draft: &Draft,
+        pace: &mut Pace,
     ) -> Result<(Closed, FileIndex), Failed> {
         let seed = header.id.seed();
         let mut out = Output::new(header);
-        let mut pace = Pace::default();
-        for (at, one) in needed.iter().enumerate() {
-            let old = self.files.handle(one.file).await?;
-            for extent in &one.extents {
-                let bytes = self.read(&*old, extent, &mut pace).await?;
-                sifters
-                    .take_extent(&bytes, extent, one, &mut out)
-                    .ok_or(Failed::Damaged(one.file))?;
-                if out.round.len() >= ROUND_BYTES {
-                    self.write(&mut out, draft).await?;
-                    pace = Pace::default();
-                }
-                self.rest_if_due(&mut pace).await?;
-            }
-            if needed.get(at + 1).is_none_or(|next| next.log != one.log) {
-                sifters.end(one.log, &mut out);
+        let mut windows = Windows::of(needed.iter());
+        while self.copy(&mut windows, sifters, &mut out, pace).await? {
+            if out.round.len() >= ROUND_BYTES {
+                self.write(&mut out, draft, pace).await?;
             }
         }
-        self.write(&mut out, draft).await?;
+        self.write(&mut out, draft, pace).await?;
         let position = out.position;
         let footer = footer(out.index.encode_footer(position), seed, position);
         let len: usize = footer.iter().map(Bytes::len).sum();
         draft.file().write_at(position, &footer).await?;
+        if !sifters.stand() {
+            return Err(Failed::Withdrawn);
+        }
         let closed = Closed {
             len: position.saturating_add(len as u64),
             footer: true,
@@ -338,7 +355,7 @@ impl Rewriter {
     }
 
     /// Writes one round, and lets others use the disk.
-    async fn write(&self, out: &mut Output, draft: &Draft) -> Result<(), Failed> {
+    async fn write(&self, out: &mut Output, draft: &Draft, pace: &mut Pace) -> Result<(), Failed> {
         let (position, bytes) = out.close();
         let counters = &self.config.counters;
         let len = bytes.len() as u64;
@@ -347,40 +364,39 @@ impl Rewriter {
         if !planted(Fault::DraftNotSynced) {
             draft.file().sync_data().await?;
         }
-        self.rest().await
+        self.rest(pace, len).await
     }
 
-    /// Lets others use the disk.
-    async fn rest(&self) -> Result<(), Failed> {
-        tokio::select! {
-            biased;
-            () = self.garbage.ended.cancelled() => Err(Failed::Ended),
-            () = self.env.clock.sleep(PAUSE) => Ok(()),
-        }
-    }
-
-    /// Lets others use the disk, if enough was read.
-    pub(super) async fn rest_if_due(&self, pace: &mut Pace) -> Result<(), Failed> {
-        if pace.0 < ROUND_BYTES {
-            return Ok(());
-        }
-        *pace = Pace::default();
-        self.rest().await
-    }
-
-    /// Reads an extent, unless the shard ends before it is there.
-    pub(super) async fn read(
+    /// Hands what the sieves leave of the next window to `out`; whether there was one.
+    pub(super) async fn copy(
         &self,
-        file: &dyn VolumeFile,
-        extent: &Extent,
+        windows: &mut Windows<'_>,
+        sifters: &mut Sifters,
+        out: &mut (impl Taker + Send),
         pace: &mut Pace,
-    ) -> Result<Bytes, Failed> {
-        let len = usize::try_from(extent.span).unwrap_or(usize::MAX);
-        pace.0 = pace.0.saturating_add(len);
+    ) -> Result<bool, Failed> {
+        let Some(window) = self.unless_ended(windows.next(&self.files)).await?? else {
+            sifters.end(out);
+            return Ok(false);
+        };
+        let read = window.read;
+        sifters.take(window, out).map_err(Failed::Damaged)?;
+        self.rest(pace, read).await?;
+        Ok(true)
+    }
+
+    /// Rests behind `bytes`, if it is time. No limit of bytes keeps a full volume waiting.
+    async fn rest(&self, pace: &mut Pace, bytes: u64) -> Result<(), Failed> {
+        let counted = if self.is_full() { 0 } else { bytes };
+        self.unless_ended(pace.after(counted)).await
+    }
+
+    /// Waits for `step`, unless the shard ends before.
+    async fn unless_ended<T>(&self, step: impl Future<Output = T>) -> Result<T, Failed> {
         tokio::select! {
             biased;
             () = self.garbage.ended.cancelled() => Err(Failed::Ended),
-            bytes = file.read_at(extent.position, len) => Ok(bytes?),
+            done = step => Ok(done),
         }
     }
 
@@ -390,18 +406,13 @@ impl Rewriter {
         closed: Closed,
         index: FileIndex,
         draft: Draft,
-    ) -> Result<(), Failed> {
+    ) -> Result<Vec<(LogId, Segment)>, Failed> {
         let Some((&id, others)) = files.split_first() else {
             return Err(Failed::NotWorth);
         };
         if let Err(error) = self.files.hold(id).await {
             self.claim.abandon(draft).await;
-            // It is gone: nobody needs it any more.
-            return if error.is_not_found() {
-                Ok(())
-            } else {
-                Err(error.into())
-            };
+            return Err(error.into());
         }
         let before = self.files.closed_len(id);
         // The logs of a shard that closes are forgotten: nothing seems to be needed of it.
@@ -419,16 +430,19 @@ impl Rewriter {
                 }
                 freed = freed.saturating_sub(closed.len);
                 tracing::debug!(path = %path(id), freed, "a journal file was written anew");
+                let logs = index.logs.iter();
+                let logs = logs.filter_map(|(log, all)| Some((*log, Segment::of(id, all)?)));
+                let logs: Vec<_> = logs.collect();
                 // The writer does it where others go, which count their logs.
                 if others.is_empty() {
-                    self.summarise(id, &index);
+                    self.summarise(id, &logs);
                 }
                 let doomed = self.files.swapped(id, closed, index);
                 let counters = &self.config.counters;
                 counters.rewrites.fetch_add(1, Ordering::Relaxed);
                 counters.freed_bytes.fetch_add(freed, Ordering::Relaxed);
                 self.remove_if(doomed, id).await;
-                Ok(())
+                Ok(logs)
             }
             // Readers hold the old one, in its place or not.
             Err(OwnedError::MaybeApplied(error)) => {
@@ -449,14 +463,8 @@ impl Rewriter {
 
     /// Removes a file that was to go while it was written anew.
     async fn remove_if(&self, doomed: bool, id: FileId) {
-        if doomed {
-            keeper::remove(&self.files, id).await;
+        if doomed && self.keeper.send(Job::Remove(id, None)).await.is_err() {
+            tracing::debug!("the keeper has ended; the next owner cleans up");
         }
     }
-}
-
-/// How many bytes that is.
-fn bytes_of(needed: &[Needed]) -> u64 {
-    let extents = needed.iter().flat_map(|one| &one.extents);
-    extents.map(|extent| u64::from(extent.bytes)).sum()
 }

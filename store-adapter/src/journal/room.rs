@@ -2,12 +2,25 @@
 
 use super::files::path;
 use super::queue::Queued;
-use super::writer::Writer;
+use super::writer::{Parts, Writer};
 use crate::store::StoreError;
 use crate::volume::{Reserve, VolumeError};
 
 /// Space that is reserved ahead, bytes: a full disk is then found before anything is written.
 const RESERVE_STEP: u64 = 8 << 20;
+
+impl Parts {
+    /// Makes files smaller where the volume is, unless somebody chose what is reserved.
+    pub(super) async fn fit_files_to_volume(&mut self) {
+        if self.config.reserve == Reserve::Part
+            && let Ok(space) = self.files.volume().space().await
+        {
+            let most = Reserve::file_bytes_max(space);
+            self.config.segment_bytes = self.config.segment_bytes.min(most);
+        }
+    }
+}
+
 impl Writer {
     /// Why appends are refused though the disk is not full yet. What is reserved already is used
     /// up first; what deletes goes on.
@@ -27,6 +40,7 @@ impl Writer {
         if let Some(space) = &self.parts.config.space {
             space.refused(&path);
         }
+        self.garbage.more.notify_one();
         Some(StoreError::Full { path })
     }
 
@@ -37,7 +51,8 @@ impl Writer {
             return Ok(());
         }
         let segment = self.parts.config.segment_bytes;
-        let step = RESERVE_STEP.min(segment);
+        // The last step is taken from the room that a copy of a file needs.
+        let step = RESERVE_STEP.min(segment / 8);
         // Not beyond where the file is closed: what is reserved there is nobody's until it goes.
         let ahead = end.saturating_add(step).min(segment.max(end));
         for wanted in [ahead, end] {

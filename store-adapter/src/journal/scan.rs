@@ -97,6 +97,10 @@ impl End {
             let (at, bytes) = (self.data_end, self.torn_bytes);
             let what = "acknowledged rounds are lost, which flush.policy=os did not sync";
             tracing::error!(path, at, bytes, "{what}");
+        } else if self.torn_bytes > 0 {
+            let (at, bytes) = (self.data_end, self.torn_bytes);
+            let what = "the file ends within a round: a crash fell into its write, or it was cut";
+            tracing::info!(path, at, bytes, "{what}");
         }
     }
 }

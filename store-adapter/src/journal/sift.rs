@@ -1,12 +1,8 @@
 //! Compaction in the journal: batches of some logs pass a sieve while their file is written anew.
 //!
-//! The frames of a log tile its offsets, also where batches are gone: the frame of the next batch
-//! that is left begins where the first one of those began. Where none that was sifted follows in
-//! the file, the last one stays as a batch of nobody and without records. So every reader, and
-//! every check that nothing is missing, finds for each offset one frame that answers for it.
-//!
 //! Files are taken in order of offset, and a log is left where one of its files could not be
-//! written: what made a batch needless may not go before that batch.
+//! written: what made a batch needless may not go before that batch. A damaged file will never be
+//! written, so it is passed over, and the sieves are told that they are behind it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,17 +13,18 @@ use tokio::sync::oneshot;
 
 use super::FlushPolicy;
 use super::asked::{Asked, closed};
-use super::copying::{Needed, Taker, each_needed};
-use super::extents::Extent;
+use super::copying::{Needed, Taker, bytes_of};
 use super::file::FileId;
 use super::files::path;
 use super::frame::Frame;
+use super::left_alone::LeftAlone;
 use super::queue::{Command, Reply, answer};
-use super::rewrite::{Failed, Pace, Rewriter};
-use crate::batch::BatchHeader;
+use super::rewrite::{Failed, Rewriter};
+use super::sifter::Sifters;
+use super::windows::Windows;
 use crate::ids::LogId;
-use crate::rebuild::filler;
-use crate::store::{Left, Op, Rewrite, Rewritten, Sieve, StoreError, StoredBatch};
+use crate::runtime::Pace;
+use crate::store::{Commit, Left, Op, Rewrite, Rewritten, Sieve, StoreError, StoredBatch};
 
 /// A log that is being sifted.
 #[derive(Debug)]
@@ -41,182 +38,17 @@ struct Sifting {
     refused: Option<StoreError>,
 }
 
-/// The sieve of one log before what is written.
+/// A sieve behind a file that was passed over.
 #[derive(Debug)]
-struct Sifter {
-    sieve: Arc<dyn Sieve>,
-    /// Batches that end at or behind it pass.
-    upto: i64,
-    /// Where the batches that are gone began, and the last one of them.
-    gone: Option<(i64, Frame, Bytes)>,
-    bytes_before: u64,
-    bytes_after: u64,
-    changed: bool,
-}
+struct BehindUnsifted(Arc<dyn Sieve>);
 
-/// The sieves of the logs of one file.
-#[derive(Debug, Default)]
-pub(super) struct Sifters(BTreeMap<LogId, Sifter>);
-
-impl Sifters {
-    /// Hands what the sieves leave of an extent to `out`; as of [`each_needed`].
-    pub(super) fn take_extent(
-        &mut self,
-        bytes: &Bytes,
-        extent: &Extent,
-        needed: &Needed,
-        out: &mut dyn Taker,
-    ) -> Option<()> {
-        let sifter = self.0.get_mut(&needed.log);
-        let mut before = Before { sifter, out };
-        each_needed(bytes, extent, needed, &mut before)
+impl Sieve for BehindUnsifted {
+    fn sift(&self, batch: &StoredBatch) -> Left {
+        self.0.sift_behind_unsifted(batch)
     }
 
-    /// The log has nothing more in the file.
-    pub(super) fn end(&mut self, log: LogId, out: &mut dyn Taker) {
-        if let Some(sifter) = self.0.get_mut(&log) {
-            sifter.end(out);
-        }
-    }
-
-    /// Whether there are none.
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// Whether something of what they were given is left out.
-    fn change_something(&self) -> bool {
-        self.0.values().any(|sifter| sifter.changed)
-    }
-
-    fn of<'a>(logs: impl Iterator<Item = &'a Sifting>) -> Self {
-        let sifters = logs.map(|sifting| {
-            let Rewrite {
-                log, sieve, upto, ..
-            } = &sifting.rewrite;
-            (*log, Sifter::new(Arc::clone(sieve), *upto))
-        });
-        Self(sifters.collect())
-    }
-
-    /// One sieve for all that is written of `logs`.
-    pub(super) fn all(logs: impl Iterator<Item = LogId>, sieve: &Arc<dyn Sieve>) -> Self {
-        let sifters = logs.map(|log| (log, Sifter::new(Arc::clone(sieve), i64::MAX)));
-        Self(sifters.collect())
-    }
-}
-
-/// Takes the frames of one log and hands on what is left of them.
-struct Before<'a> {
-    sifter: Option<&'a mut Sifter>,
-    out: &'a mut dyn Taker,
-}
-
-impl Taker for Before<'_> {
-    fn take(&mut self, frame: &Frame, batch: &Bytes) {
-        match &mut self.sifter {
-            Some(sifter) => sifter.take(frame, batch, self.out),
-            None => self.out.take(frame, batch),
-        }
-    }
-}
-
-impl Sifter {
-    fn new(sieve: Arc<dyn Sieve>, upto: i64) -> Self {
-        Self {
-            sieve,
-            upto,
-            gone: None,
-            bytes_before: 0,
-            bytes_after: 0,
-            changed: false,
-        }
-    }
-
-    fn take(&mut self, frame: &Frame, batch: &Bytes, out: &mut dyn Taker) {
-        let header = BatchHeader::read(batch).ok();
-        let Some(header) = header.filter(|_| frame.last() < self.upto) else {
-            // A reader that may come up to there only has to find how far that is.
-            self.end(out);
-            out.take(frame, batch);
-            return;
-        };
-        self.bytes_before += frame.len();
-        let stored = StoredBatch {
-            bytes: batch.clone(),
-            base_offset: header.base_offset,
-            last_offset: frame.last(),
-            append_ms: frame.append_ms,
-        };
-        match self.sieve.sift(&stored) {
-            Left::Whole => {
-                self.bytes_after += frame.len();
-                self.put(frame, batch, out);
-            }
-            Left::Batch(left) => {
-                self.changed = true;
-                let frame = resized(frame, &left);
-                self.bytes_after += frame.len();
-                self.put(&frame, &left, out);
-            }
-            Left::Nothing => {
-                let base = self.gone.as_ref().map_or(frame.base, |(base, ..)| *base);
-                self.gone = Some((base, *frame, batch.clone()));
-                let range = frame.last().saturating_sub(base);
-                // One frame can't answer for more.
-                if i32::try_from(range).is_err() {
-                    self.end(out);
-                }
-            }
-        }
-    }
-
-    /// Hands on a frame that also answers for what is gone before it.
-    fn put(&mut self, frame: &Frame, batch: &Bytes, out: &mut dyn Taker) {
-        let Some((base, ..)) = self.gone else {
-            out.take(frame, batch);
-            return;
-        };
-        let Ok(range) = u32::try_from(frame.last().saturating_sub(base)) else {
-            self.end(out);
-            out.take(frame, batch);
-            return;
-        };
-        self.gone = None;
-        self.changed = true;
-        let frame = Frame {
-            base,
-            last_delta: range,
-            ..*frame
-        };
-        out.take(&frame, batch);
-    }
-
-    /// Nothing follows what is gone: its last batch stays, without records.
-    fn end(&mut self, out: &mut dyn Taker) {
-        let Some((base, frame, batch)) = self.gone.take() else {
-            return;
-        };
-        let left = BatchHeader::read(&batch).map_or_else(|_| batch.clone(), |h| filler(&h));
-        self.changed |= left != batch || base != frame.base;
-        let range = frame.last().saturating_sub(base);
-        let whole = Frame {
-            base,
-            last_delta: u32::try_from(range).unwrap_or(u32::MAX),
-            ..resized(&frame, &left)
-        };
-        self.bytes_after += whole.len();
-        out.take(&whole, &left);
-    }
-}
-
-/// The frame of a batch that stands in place of another.
-fn resized(frame: &Frame, batch: &Bytes) -> Frame {
-    let time = BatchHeader::read(batch).map(|header| header.max_timestamp);
-    Frame {
-        payload_len: u32::try_from(batch.len()).unwrap_or(u32::MAX),
-        max_timestamp: time.unwrap_or(frame.max_timestamp),
-        ..*frame
+    fn stands(&self) -> bool {
+        self.0.stands()
     }
 }
 
@@ -231,12 +63,14 @@ impl Rewriter {
     /// Does all rewrites that wait, file by file, and between two of them what gives back what was
     /// given up meanwhile: there may be as many as the shard has. Whether something of that may go
     /// better later. An error: the shard has ended.
-    pub(super) async fn sift(&self, left_alone: &mut Vec<FileId>) -> Result<bool, Failed> {
+    pub(super) async fn sift(&self, left_alone: &mut LeftAlone) -> Result<bool, Failed> {
         let asked = self.shard.rewrites.take();
         let mut logs = self.admit(asked).await;
         let files: BTreeSet<FileId> = logs.values().flat_map(|one| self.files_of(one)).collect();
         let mut outcome = Ok(());
         let mut again = false;
+        let limits = logs.values().filter_map(|one| one.rewrite.bytes_per_second);
+        let mut pace = Pace::new(&self.env.clock, limits.min());
         for id in files {
             if outcome.is_ok() && self.garbage.more.notified().now_or_never().is_some() {
                 match self.give_back(left_alone).await {
@@ -250,13 +84,21 @@ impl Rewriter {
             if outcome.is_err() || logs.values().all(|one| one.stopped) {
                 break;
             }
-            match self.sift_file(id, &mut logs, left_alone).await {
+            if left_alone.is_damaged(id) || self.files.is_damaged(id) {
+                self.pass_over(id, &mut logs);
+                continue;
+            }
+            match self.sift_file(id, &mut logs, &mut pace).await {
                 Ok(()) => {}
+                Err(damaged @ Failed::Damaged(_)) => {
+                    self.note(id, damaged, left_alone);
+                    self.pass_over(id, &mut logs);
+                }
                 Err(Failed::Ended) => outcome = Err(Failed::Ended),
                 // It is gone: nobody needs it any more.
                 Err(Failed::Step(_)) if !self.files.has(id) => {}
                 Err(failed) => {
-                    self.note(id, failed, left_alone);
+                    again |= self.note(id, failed, left_alone);
                     for one in logs
                         .values_mut()
                         .filter(|one| self.segment(one, id).is_some())
@@ -311,8 +153,8 @@ impl Rewriter {
     }
 
     /// Whether the epoch still holds the log: a trim that moves nothing is refused otherwise.
-    async fn check_epoch(&self, rewrite: &Rewrite) -> Result<(), StoreError> {
-        let (reply, outcome) = oneshot::channel();
+    fn check_epoch(&self, rewrite: &Rewrite) -> Commit {
+        let (reply, outcome) = Commit::pair();
         let (log, epoch) = (rewrite.log, rewrite.epoch);
         let trim = Op::Trim {
             log,
@@ -320,7 +162,7 @@ impl Rewriter {
             start: 0,
         };
         self.shard.queue.push(Command::Group(vec![trim], reply));
-        outcome.await.unwrap_or(Err(StoreError::Fenced))
+        outcome
     }
 
     /// Has the file that is being written closed, if something to be sifted is in it. For several
@@ -356,83 +198,118 @@ impl Rewriter {
     fn segment(&self, sifting: &Sifting, id: FileId) -> Option<i64> {
         let log = self.registry.get(sifting.rewrite.log)?;
         let index = log.index.read();
-        let segment = index.sealed.iter().find(|segment| segment.file == id)?;
-        Some(segment.last.saturating_add(1))
+        Some(index.segment(id)?.last.saturating_add(1))
     }
 
+    /// Lets the logs go on behind a file that has to stay as it is.
+    fn pass_over(&self, id: FileId, logs: &mut BTreeMap<LogId, Sifting>) {
+        tracing::debug!(path = %path(id), "a damaged journal file is not compacted");
+        for one in logs.values_mut().filter(|one| !one.stopped) {
+            let Some(behind) = self.segment(one, id) else {
+                continue;
+            };
+            one.report.upto = one.report.upto.max(behind.min(one.rewrite.upto));
+            if one.report.unsifted_upto.replace(behind).is_none() {
+                one.rewrite.sieve = Arc::new(BehindUnsifted(Arc::clone(&one.rewrite.sieve)));
+            }
+        }
+    }
+
+    /// The sieves of the logs that go on and have something in a file.
+    fn sifters(&self, id: FileId, logs: &BTreeMap<LogId, Sifting>) -> Sifters {
+        let here = |one: &&Sifting| !one.stopped && self.segment(one, id).is_some();
+        let rewrites = logs.values().filter(here).map(|one| &one.rewrite);
+        Sifters::of(rewrites.map(|one| (one.log, Arc::clone(&one.sieve), Some(one.upto))))
+    }
+
+    /// Sifts one file; where a log drops out meanwhile, once more for the others.
     async fn sift_file(
         &self,
         id: FileId,
         logs: &mut BTreeMap<LogId, Sifting>,
-        left_alone: &[FileId],
+        pace: &mut Pace,
     ) -> Result<(), Failed> {
-        let here = |one: &&Sifting| !one.stopped && self.segment(one, id).is_some();
-        let mut sifters = Sifters::of(logs.values().filter(here));
+        loop {
+            for one in logs.values_mut() {
+                one.stopped = one.stopped || !one.rewrite.sieve.stands();
+            }
+            match self.try_file(id, logs, pace).await {
+                Err(Failed::Withdrawn) => {}
+                outcome => return outcome,
+            }
+        }
+    }
+
+    async fn try_file(
+        &self,
+        id: FileId,
+        logs: &mut BTreeMap<LogId, Sifting>,
+        pace: &mut Pace,
+    ) -> Result<(), Failed> {
+        let mut sifters = self.sifters(id, logs);
         // Of one that is not there nobody needs anything any more.
         if !self.files.has(id) || sifters.is_empty() {
             return Ok(());
         }
-        if left_alone.contains(&id) || self.files.is_damaged(id) {
-            let (path, logs) = (path(id), sifters.0.len());
-            let why = "its logs are not compacted from there on: it is damaged and kept as it is";
-            tracing::warn!(%path, logs, "{why}");
-            return Err(Failed::NotWorth);
-        }
         let needed = self.needed(id).await?;
-        if !self.would_change(id, &needed, &mut sifters).await? {
-            self.done(id, logs, &sifters);
-            return Ok(());
-        }
-        self.make_settled_durable(&sifters).await?;
-        self.leave_out_fenced(logs, &mut sifters).await;
+        let (len, most) = (self.files.closed_len(id), bytes_of(&needed));
+        // Where not all of it would fit, it counts how much is left: nothing else makes room on a
+        // volume that compacted topics have filled.
+        let scarce = self.check_room(most, len).await.is_err();
+        self.rehearse(&needed, &mut sifters, scarce, pace).await?;
         if sifters.change_something() {
-            for sifter in sifters.0.values_mut() {
-                (sifter.bytes_before, sifter.bytes_after) = (0, 0);
+            if scarce {
+                let less = |kept: u64, (_, before, after)| kept.saturating_sub(before) + after;
+                self.check_room(sifters.bytes().fold(most, less), len)
+                    .await?;
             }
-            self.replace(&[id], &needed, &mut sifters).await?;
+            self.make_settled_durable(&sifters).await?;
+            self.stop_fenced(logs, &sifters).await?;
+            sifters = self.sifters(id, logs);
+            self.replace(&[id], &needed, &mut sifters, pace).await?;
         }
         self.done(id, logs, &sifters);
         Ok(())
     }
 
     /// Stops the logs whose epochs do not hold them any more, or of which that can't be told now.
-    /// The others go on.
-    async fn leave_out_fenced(&self, logs: &mut BTreeMap<LogId, Sifting>, sifters: &mut Sifters) {
-        for log in sifters.0.keys().copied().collect::<Vec<_>>() {
-            let Some(one) = logs.get_mut(&log) else {
-                continue;
-            };
-            if let Err(error) = self.check_epoch(&one.rewrite).await {
+    /// [`Failed::Withdrawn`] if there are any.
+    async fn stop_fenced(
+        &self,
+        logs: &mut BTreeMap<LogId, Sifting>,
+        sifters: &Sifters,
+    ) -> Result<(), Failed> {
+        // All at once: they share a round of the writer.
+        let mut asked = Vec::new();
+        for one in logs.values_mut().filter(|one| sifters.has(one.rewrite.log)) {
+            asked.push((self.check_epoch(&one.rewrite), one));
+        }
+        let mut outcome = Ok(());
+        for (holds, one) in asked {
+            if let Err(error) = holds.await {
                 one.stopped = true;
                 one.refused = Some(error);
-                sifters.0.remove(&log);
+                outcome = Err(Failed::Withdrawn);
             }
         }
+        outcome
     }
 
-    /// Whether the sieves leave something of a file out.
-    async fn would_change(
+    /// Shows the sieves their batches and writes nothing: until they change something, or `all`.
+    async fn rehearse(
         &self,
-        id: FileId,
         needed: &[Needed],
         sifters: &mut Sifters,
-    ) -> Result<bool, Failed> {
-        let file = self.files.handle(id).await?;
-        let mut pace = Pace::default();
-        for one in needed {
-            if !sifters.0.contains_key(&one.log) {
-                continue;
+        all: bool,
+        pace: &mut Pace,
+    ) -> Result<(), Failed> {
+        let mut windows = Windows::of(needed.iter().filter(|one| sifters.has(one.log)));
+        while self.copy(&mut windows, sifters, &mut Nowhere, pace).await? {
+            if !all && sifters.change_something() {
+                break;
             }
-            for extent in &one.extents {
-                let bytes = self.read(&*file, extent, &mut pace).await?;
-                sifters
-                    .take_extent(&bytes, extent, one, &mut Nowhere)
-                    .ok_or(Failed::Damaged(id))?;
-                self.rest_if_due(&mut pace).await?;
-            }
-            sifters.end(one.log, &mut Nowhere);
         }
-        Ok(sifters.change_something())
+        Ok(())
     }
 
     /// A power cut must not take back the record for which an older one goes.
@@ -441,8 +318,8 @@ impl Rewriter {
             return Ok(());
         }
         let mut files = BTreeSet::new();
-        for id in sifters.0.keys() {
-            if let Some(log) = self.registry.get(*id) {
+        for (id, ..) in sifters.bytes() {
+            if let Some(log) = self.registry.get(id) {
                 files.extend(log.index.read().sealed.iter().map(|segment| segment.file));
             }
         }
@@ -455,14 +332,14 @@ impl Rewriter {
     }
 
     fn done(&self, id: FileId, logs: &mut BTreeMap<LogId, Sifting>, sifters: &Sifters) {
-        for (log, sifter) in &sifters.0 {
-            let Some(one) = logs.get_mut(log) else {
+        for (log, before, after) in sifters.bytes() {
+            let Some(one) = logs.get_mut(&log) else {
                 continue;
             };
             let behind = self.segment(one, id).unwrap_or(one.report.upto);
             one.report.upto = one.report.upto.max(behind.min(one.rewrite.upto));
-            one.report.bytes_before += sifter.bytes_before;
-            one.report.bytes_after += sifter.bytes_after;
+            one.report.bytes_before += before;
+            one.report.bytes_after += after;
         }
     }
 }

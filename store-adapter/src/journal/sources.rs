@@ -6,7 +6,7 @@
 //! whole round. A file that was written anew was whole when it got its name: its length is its
 //! size, whatever a seal of before says.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::extents::FileIndex;
@@ -35,6 +35,9 @@ pub(crate) struct Source {
     pub(crate) header: Option<FileHeader>,
     /// Its length as sealed, footer included.
     pub(crate) seal: Option<u64>,
+    /// Whether it has no seal though a later file of its epoch has one: it was away, or not
+    /// whole. What a fenced owner still begins comes behind all that is sealed.
+    was_away: bool,
     /// Its data length, when the process or the next file knows it.
     pub(crate) data_len: Option<u64>,
     /// Whether it is the last file of its epoch.
@@ -54,6 +57,11 @@ pub(crate) async fn open_sources(
     known: &BTreeMap<FileId, u64>,
 ) -> Result<Vec<Source>, StoreError> {
     let mut sources: Vec<Source> = Vec::with_capacity(ids.len());
+    let shard = ids.first().map(|id| id.shard);
+    let sealed = seals
+        .keys()
+        .filter_map(|name| FileId::from_name(shard?, name));
+    let sealed: BTreeSet<FileId> = sealed.collect();
     for id in ids {
         let file = match volume.open(&path(*id)).await {
             Ok(file) => file,
@@ -62,6 +70,8 @@ pub(crate) async fn open_sources(
         };
         let mut source = open_source(volume, *id, &*file).await?;
         source.seal = seals.get(&id.name()).copied();
+        let next = sealed.range(id..).next();
+        source.was_away = next.is_some_and(|next| next != id && next.epoch == id.epoch);
         source.data_len = known.get(id).copied();
         if let (Some(before), Some(header)) = (sources.last_mut(), source.header) {
             before.next_lsn = Some(header.first_lsn);
@@ -150,6 +160,7 @@ async fn open_source(
         size,
         header,
         seal: None,
+        was_away: false,
         data_len: None,
         last_of_epoch: true,
         next_lsn: None,
@@ -171,6 +182,11 @@ impl Source {
     pub(crate) fn is_unused(&self) -> bool {
         let bare = self.header.is_none() && self.seal.unwrap_or(0) == 0;
         bare && (self.last_of_epoch || self.data_len == Some(0) || self.size == 0)
+    }
+
+    /// Whether it counts though a later owner has opened the shard.
+    pub(crate) fn is_inherited(&self) -> bool {
+        self.seal.is_some() || self.was_away
     }
 
     /// Whether the file is gone by now. The process before this one may still be removing files

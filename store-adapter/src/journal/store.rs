@@ -176,8 +176,8 @@ impl JournalStore {
         });
         let (jobs, queue) = mpsc::channel(keeper::JOBS_MAX);
         let all = Arc::new(AtomicBool::new(true));
-        let files = Arc::clone(&self.files);
-        let keeper = Box::pin(keeper::run(files, id, Arc::clone(&all), queue));
+        let (files, clock) = (Arc::clone(&self.files), Arc::clone(&self.env.clock));
+        let keeper = Box::pin(keeper::run(files, clock, id, Arc::clone(&all), queue));
         let name = format!("journal-keep-{}", id.0);
         // Ends with the writer.
         drop(self.env.runtime.spawn_io(&name, keeper));
@@ -258,12 +258,13 @@ fn not_open(shard: ShardId) -> StoreError {
 
 /// Opens a shard, says how that went, and writes it until it is closed.
 async fn run_shard(
-    parts: Parts,
+    mut parts: Parts,
     owned: OwnedFiles,
     shard: Arc<Shard>,
     owner: OwnerEpoch,
     opened: Reply<ShardInfo>,
 ) {
+    parts.fit_files_to_volume().await;
     let known = parts.known.lock().clone();
     let (runtime, rewriter_of) = (Arc::clone(&parts.env.runtime), shard.id);
     let request = Request {

@@ -27,6 +27,9 @@ pub(crate) struct Entry {
     pub(crate) last_epoch: Option<LeaderEpoch>,
     /// Why it can't be served.
     pub(crate) damaged: Option<StoreError>,
+    /// Whether that is a hole and nothing else. Each opening finds it anew, so it is not written
+    /// down: the log is whole when its file is back.
+    pub(crate) only_hole: bool,
 }
 
 impl Entry {
@@ -39,6 +42,7 @@ impl Entry {
             epoch: None,
             last_epoch: None,
             damaged: None,
+            only_hole: false,
         }
     }
 
@@ -358,6 +362,7 @@ pub(crate) fn from_catalogue(part: CatalogueEntry) -> Entry {
         damaged: part
             .damaged
             .then(|| corrupt("the shard's journal", "it was found damaged before")),
+        only_hole: false,
     }
 }
 
@@ -370,7 +375,7 @@ pub(crate) fn to_catalogue(log: LogId, entry: &Entry) -> CatalogueEntry {
         end: entry.bounds.end,
         epoch: entry.epoch,
         last_epoch: entry.last_epoch,
-        damaged: entry.damaged.is_some(),
+        damaged: entry.damaged.is_some() && !entry.only_hole,
         name: entry.name.to_string(),
     }
 }

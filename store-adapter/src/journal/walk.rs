@@ -23,6 +23,8 @@ pub(crate) struct Taken {
     /// The offset that the next batch must hold.
     pub(crate) next: i64,
     pub(crate) upto: i64,
+    /// Below it the disk was asked for what is to be read.
+    pub(crate) ahead: i64,
     /// Whether even the first batch has to fit.
     pub(crate) within: bool,
     /// How often a place was found that had moved meanwhile.
@@ -42,6 +44,7 @@ impl Taken {
             max_bytes: range.max_bytes,
             next: range.from,
             upto: range.upto.min(bounds.end),
+            ahead: 0,
             within: range.within,
             retries: 0,
             passes: range.passes,

@@ -125,6 +125,7 @@ impl Writer {
             shard: Arc::clone(&self.shard),
             claim: Arc::clone(&self.claim),
             garbage: Arc::clone(&self.garbage),
+            keeper: self.parts.keeper.clone(),
         }
     }
 

@@ -18,6 +18,7 @@ mod keys;
 mod offline;
 mod reader;
 mod recovery;
+mod room;
 mod rounds;
 mod shard;
 mod sift;

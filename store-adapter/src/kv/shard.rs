@@ -123,7 +123,8 @@ impl Log {
     }
 }
 
-fn size(entry: &Entry) -> Size {
+/// What the batches of a log take.
+pub(super) fn size(entry: &Entry) -> Size {
     Size {
         bytes: entry
             .total

@@ -8,8 +8,6 @@
 //!
 //! A part is read beside the writer, which refuses what was read before it last changed the log.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 
 use super::db::Db;
@@ -20,12 +18,11 @@ use super::store::KvStore;
 use crate::batch::BatchHeader;
 use crate::journal::queue::Command;
 use crate::rebuild::filler;
+use crate::runtime::Pace;
 use crate::store::{Bounds, Left, LogStore, Op, Rewrite, Rewritten, StoreError};
 
 /// Bytes of batches that are sifted at once, about.
 const PART_BYTES: u64 = 1 << 20;
-/// Pause behind each part: about 64 MiB/s at most.
-const PAUSE: Duration = Duration::from_millis(15);
 
 /// What became of a part of a log.
 #[derive(Debug)]
@@ -70,6 +67,8 @@ impl KvStore {
             start: 0,
         };
         self.submit(vec![trim]).await?;
+        let _turn = self.sifting.lock().await;
+        let mut pace = Pace::new(&self.env.clock, rewrite.bytes_per_second);
         loop {
             let log = self.log(id)?;
             let Bounds { start, end } = *log.bounds.borrow();
@@ -88,7 +87,12 @@ impl KvStore {
                 report.upto = rewrite.upto.min(end);
                 return Ok(());
             }
+            if !rewrite.sieve.stands() {
+                return Ok(());
+            }
+            let mut moved = part.bytes_before;
             if let Some(replace) = part.replace {
+                moved += part.bytes_after;
                 let command = |reply| Command::Replace(Box::new(replace), reply);
                 match Self::ask(&log.shard, command).await {
                     Err(StoreError::OutOfRange { .. }) => continue,
@@ -98,7 +102,7 @@ impl KvStore {
             report.bytes_before += part.bytes_before;
             report.bytes_after += part.bytes_after;
             report.upto = part.next.min(rewrite.upto);
-            self.env.clock.sleep(PAUSE).await;
+            pace.after(moved).await;
         }
     }
 }

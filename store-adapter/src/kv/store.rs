@@ -47,6 +47,8 @@ pub struct KvStore {
     unsynced: Arc<Mutex<BTreeSet<ShardId>>>,
     readers: Vec<mpsc::Sender<Job>>,
     next_reader: AtomicUsize,
+    /// Logs are compacted in turn: the pace of one is that of all.
+    pub(super) sifting: tokio::sync::Mutex<()>,
 }
 
 /// A writer's end can be awaited.
@@ -83,6 +85,7 @@ impl KvStore {
             registry: Arc::default(),
             shards: RwLock::default(),
             tasks: tokio::sync::Mutex::default(),
+            sifting: tokio::sync::Mutex::default(),
             unsynced: Arc::default(),
             readers,
             next_reader: AtomicUsize::new(0),

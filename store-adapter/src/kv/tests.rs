@@ -149,6 +149,7 @@ fn every(each: i64, upto: i64) -> Rewrite {
         upto,
         seal: false,
         sieve: Arc::new(Every(each)),
+        bytes_per_second: None,
     }
 }
 

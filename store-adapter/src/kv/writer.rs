@@ -10,9 +10,10 @@ use futures_util::FutureExt;
 use super::KvConfig;
 use super::db::{Changes, Db};
 use super::recovery::Opened;
+use super::room::Room;
 use super::rounds::Rounds;
-use super::shard::{Log, Registry, Shard};
-use super::state::{Pending, Plan, Round, Table};
+use super::shard::{Log, Registry, Shard, size};
+use super::state::{Entry, Pending, Plan, Round, Table};
 use super::sweep::Sweep;
 use crate::ids::LogId;
 use crate::journal::queue::{Command, Queued, answer};
@@ -28,9 +29,6 @@ const CLAIM_LOOK: Duration = Duration::from_secs(1);
 /// How often an unanswered claim check is repeated, and after what pause.
 const CHECK_TRIES: u32 = 5;
 const CHECK_PAUSE: Duration = Duration::from_millis(50);
-/// Bytes that sled may write for one byte of a batch, and besides: its segments.
-const SPACE_FACTOR: u64 = 4;
-const SPACE_BYTES: u64 = 48 << 20;
 
 /// The writer of one shard.
 #[derive(Debug)]
@@ -50,6 +48,7 @@ pub(super) struct Writer {
     logs: BTreeMap<LogId, Arc<Log>>,
     next_birth: u64,
     sweep: Sweep,
+    room: Room,
     /// When it was last looked, while it swept, whether the shard is still its own.
     looked: Duration,
     /// Whether a sync failed: what the page cache has is not what the disk has.
@@ -72,11 +71,12 @@ impl Writer {
         let shard = parts.shard;
         *shard.db.lock() = Some(Arc::clone(&opened.db));
         let found = opened.found;
-        let mut logs = BTreeMap::new();
+        let (mut logs, mut room) = (BTreeMap::new(), Room::default());
         parts.registry.remove_shard(shard.id);
         for (id, entry) in &found.table {
             let log = Log::new(*id, entry, &shard);
             parts.registry.insert([Arc::clone(&log)]);
+            room.count(0, size(entry).bytes);
             logs.insert(*id, log);
         }
         Self {
@@ -97,6 +97,7 @@ impl Writer {
                 deleted: found.deleted,
                 trimmed: found.trimmed,
             },
+            room,
             looked: Duration::ZERO,
             unsynced: false,
         }
@@ -280,6 +281,8 @@ impl Writer {
         self.sweep.deleted.extend(round.deleted);
         for (id, entry) in round.changed {
             let before = self.table.get(&id);
+            let bytes = |entry: Option<&Entry>| entry.map_or(0, |entry| size(entry).bytes);
+            self.room.count(bytes(before), bytes(entry.as_ref()));
             let birth = entry.as_ref().map(|entry| entry.birth);
             if before.is_some_and(|before| Some(before.birth) != birth) {
                 self.registry.remove(id, self.shard.id);
@@ -331,8 +334,16 @@ impl Writer {
             return None;
         }
         let space = self.volume.space().await.ok()?;
-        let wanted = SPACE_BYTES.saturating_add(bytes.saturating_mul(SPACE_FACTOR));
-        if space.free >= wanted && !self.config.reserve.is_touched(space) {
+        let len = self.file.size().await.unwrap_or(0);
+        // Compaction removes more than it puts, and has a round of its own.
+        let compacts = taken
+            .iter()
+            .all(|one| matches!(one.command, Command::Replace(..)));
+        if compacts && Room::is_to_remove(bytes, space) {
+            return None;
+        }
+        let inside = self.sweep.is_done() && self.room.is_inside(bytes, len, space);
+        if inside || Room::is_beside(bytes, len, space, self.config.reserve) {
             return None;
         }
         let path = super::sled_dir(self.shard.id).to_string();

@@ -5,6 +5,7 @@
 //! await [`crate::volume::Volume`] futures. The real volume blocks the thread that polls it, so in
 //! production an io task has an OS thread of its own; in simulation both are tasks of one executor.
 
+mod pace;
 mod tokio;
 mod told;
 
@@ -14,6 +15,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use self::pace::Pace;
 pub use self::tokio::TokioRuntime;
 pub use self::told::Told;
 

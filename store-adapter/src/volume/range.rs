@@ -100,6 +100,17 @@ impl FileRange {
         Ok(Bytes::from(buffer))
     }
 
+    /// Has the system begin to read it into memory, and does not wait for that. May block while
+    /// the disk is busy: never on an async worker.
+    pub fn read_ahead(&self) {
+        #[cfg(target_os = "linux")]
+        if let len @ Some(_) = std::num::NonZeroU64::new(self.len as u64) {
+            let soon = rustix::fs::Advice::WillNeed;
+            // Advice only: the read itself says what is wrong.
+            rustix::fs::fadvise(&self.file.fd, self.offset, len, soon).unwrap_or_default();
+        }
+    }
+
     fn take(&mut self, count: usize) -> io::Result<()> {
         if count == 0 && self.len > 0 {
             return Err(self.failed(io::ErrorKind::UnexpectedEof.into()));

@@ -34,12 +34,12 @@ pub enum Reserve {
     None,
     /// So many bytes.
     Bytes(u64),
-    /// A hundredth of the file system, at most 256 MiB.
+    /// A sixteenth of the file system, at most 256 MiB.
     Part,
 }
 
 impl Reserve {
-    const PART: u64 = 100;
+    const PART: u64 = 16;
     const PART_MAX: u64 = 256 << 20;
     /// Bytes that are written whatever is said to be free: where a volume is full that gives its
     /// space back, and a volume without any says so itself.
@@ -60,6 +60,12 @@ impl Reserve {
     /// reserved, since on a full volume nothing else would give space back.
     pub fn has_room_to_free(self, bytes: u64, space: Space) -> bool {
         bytes <= Self::SMALL || space.free >= bytes
+    }
+
+    /// Most bytes of a journal file on a volume with `space`: a file gives space back by being
+    /// copied, on a full volume into [`Reserve::Part`].
+    pub fn file_bytes_max(space: Space) -> u64 {
+        (space.total / Self::PART).max(Self::SMALL)
     }
 
     fn bytes(self, total: u64) -> u64 {

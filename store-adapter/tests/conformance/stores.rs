@@ -226,6 +226,7 @@ pub(crate) fn thirds(partition: u32, upto: i64) -> Rewrite {
         upto,
         seal: true,
         sieve: Arc::new(Thirds),
+        bytes_per_second: None,
     }
 }
 

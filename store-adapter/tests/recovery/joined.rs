@@ -8,13 +8,13 @@ use store_adapter::journal::{
     FlushPolicy, JournalConfig, JournalCounters, JournalStore, MemoryIndex,
 };
 use store_adapter::runtime::{BoxFuture, Env};
-use store_adapter::store::{Left, LogStore, Op, Rewrite, Sieve, StoredBatch};
+use store_adapter::store::{Left, LogStore, Op, Rewrite, Sieve, StoreError, StoredBatch};
 use store_adapter::volume::memory::{MemoryVolume, Step, StepFault, StepHook, StepOp, StepOutcome};
 
 use crate::rewrite::{HoldFirst, StopAt};
 use crate::sift::{both, is_empty};
 use crate::support::{
-    EPOCH, add, config, files, log, open, read_all, store_on, submit_sized, tell,
+    EPOCH, add, config, files, log, open, read_all, store_on, submit_sized, tell, until,
 };
 
 /// Closed files before they are joined.
@@ -60,6 +60,7 @@ fn rewrite(upto: i64, left: bool) -> Rewrite {
         upto,
         seal: true,
         sieve: Arc::new(All(left)),
+        bytes_per_second: None,
     }
 }
 
@@ -265,10 +266,11 @@ async fn a_file_that_nobody_needs_any_more_stays_while_others_come_to_it() {
     assert_eq!(all(&taker).await, expected);
 }
 
-/// Executes the first rename over a journal file, and answers that it failed.
+/// Answers the first so many renames over journal files as it is told.
 #[derive(Debug)]
 struct Unknown {
     outcome: StepOutcome,
+    first: u64,
     renames: AtomicU64,
 }
 
@@ -276,8 +278,9 @@ impl StepHook for Unknown {
     fn before(&self, step: &Step) -> BoxFuture<'static, StepOutcome> {
         let to = step.to.as_ref();
         let over = to.is_some_and(|to| to.as_str().ends_with(".log"));
-        let first =
-            step.op == StepOp::Rename && over && self.renames.fetch_add(1, Ordering::SeqCst) == 0;
+        let first = step.op == StepOp::Rename
+            && over
+            && self.renames.fetch_add(1, Ordering::SeqCst) < self.first;
         let outcome = if first {
             self.outcome
         } else {
@@ -297,6 +300,7 @@ async fn what_is_compacted_behind_a_rename_of_unknown_outcome_does_not_come_back
         let (volume, expected) = filled().await;
         let hook = Arc::new(Unknown {
             outcome,
+            first: 1,
             renames: AtomicU64::new(0),
         });
         let mount = volume.mount(Arc::clone(&hook) as Arc<dyn StepHook>, None);
@@ -342,4 +346,41 @@ async fn files_whose_rounds_were_not_synced_are_joined_too() {
     let taker = store_on(&volume, &Arc::new(MemoryIndex::new()));
     assert_eq!(open(&taker, 3).await.unwrap().damaged, []);
     assert_eq!(all(&taker).await, expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn compaction_is_refused_while_a_join_is_not_settled() {
+    let (volume, expected) = filled().await;
+    let hook = Arc::new(Unknown {
+        outcome: StepOutcome::FailAfter(StepFault::Io),
+        first: u64::MAX,
+        renames: AtomicU64::new(0),
+    });
+    let mount = volume.mount(Arc::clone(&hook) as Arc<dyn StepHook>, None);
+    let (store, _) = joining(&mount, JOIN, 256 << 10);
+    open(&store, 2).await.unwrap();
+    until("a join", async || hook.renames.load(Ordering::SeqCst) > 0).await;
+    let asked = store.rewrite(rewrite(FILES - 1, false));
+    let answer = tokio::time::timeout(std::time::Duration::from_mins(2), asked).await;
+    assert!(
+        matches!(answer, Ok(Err(StoreError::Unavailable(_)))),
+        "{answer:?}"
+    );
+    assert_eq!(all(&store).await, expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_file_is_not_copied_for_small_ones_behind_it() {
+    let volume = MemoryVolume::new();
+    let (store, counters) = joining(&volume, JOIN, 8 << 20);
+    open(&store, 1).await.unwrap();
+    add(&store, 0).await;
+    for (end, bytes) in (0..).zip([2_000_000, 300, 300, 300, 300, 300]) {
+        submit_sized(&store, 0, end, 1, bytes).await.unwrap();
+        // Closes the file.
+        store.rewrite(rewrite(end + 1, true)).await.unwrap();
+    }
+    joined(&counters, 4).await;
+    let bytes = counters.rewritten_bytes.load(Ordering::SeqCst);
+    assert!(bytes < 10_000, "{bytes}");
 }

@@ -1,14 +1,17 @@
-//! The newest file of a shard is gone or empty: its loss is refused, whatever went before.
+//! The newest file of a shard is gone or empty: its loss is refused, whatever went before. An
+//! older one is: its logs are offline until it is back.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use store_adapter::journal::MemoryIndex;
+use store_adapter::runtime::BoxFuture;
 use store_adapter::store::{LogStore, StoreError};
-use store_adapter::volume::memory::MemoryVolume;
+use store_adapter::volume::memory::{MemoryVolume, Step, StepFault, StepHook, StepOp, StepOutcome};
 use store_adapter::volume::{Volume, VolumePath};
 
-use crate::support::{add, files, io, log, open, read_all, store_on, submit, submit_sized};
+use crate::support::{EPOCH, add, files, io, log, open, read_all, store_on, submit, submit_sized};
 
 fn empty() -> Arc<MemoryIndex> {
     Arc::default()
@@ -105,4 +108,81 @@ async fn a_lost_file_can_be_given_up_by_hand() {
     assert_eq!(store.bounds(log(0)), None);
     add(&store, 0).await;
     submit(&store, 0, 0, 1).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_older_file_that_is_put_back_is_served_again() {
+    // Which file, whether it was sealed before, and what is left of it meanwhile.
+    for (name, sealed, left) in [
+        ("1.1-0.log", false, None),
+        ("1.1-0.log", false, Some(0)),
+        ("1.1-0.log", false, Some(30)),
+        ("1.1-0.log", false, Some(250_000)),
+        ("1.1-0.log", true, None),
+        ("1.1-0.log", true, Some(250_000)),
+        ("1.1-1.log", true, None),
+    ] {
+        let volume = killed(true).await;
+        let batches = async |instance| {
+            let store = store_on(&volume, &empty());
+            open(&store, instance).await.unwrap();
+            let found = read_all(&store, 0).await;
+            store.close().await.unwrap();
+            found.ok().map(|found| found.len())
+        };
+        if sealed {
+            assert_eq!(batches(2).await, Some(4));
+        }
+        let mut found = files(&volume).await.into_iter();
+        let (path, bytes) = found.find(|(path, _)| path.file_name() == name).unwrap();
+        match left {
+            Some(len) => write(&volume, &path, bytes[..len].to_vec()).await,
+            None => remove(&volume, &path).await,
+        }
+        let what = format!("{name}, sealed {sealed}, left {left:?}");
+        assert_eq!([batches(3).await, batches(4).await], [None; 2], "{what}");
+        write(&volume, &path, bytes).await;
+        assert_eq!([batches(5).await, batches(6).await], [Some(4); 2], "{what}");
+    }
+}
+
+/// Once it is set, the next sync happens and fails.
+#[derive(Debug, Default)]
+struct NextSync(AtomicBool);
+
+impl StepHook for NextSync {
+    fn before(&self, step: &Step) -> BoxFuture<'static, StepOutcome> {
+        let fails = step.op == StepOp::SyncData && self.0.swap(false, Ordering::SeqCst);
+        let failed = fails.then_some(StepOutcome::FailAfter(StepFault::Io));
+        Box::pin(std::future::ready(failed.unwrap_or(StepOutcome::Proceed)))
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_round_that_failed_does_not_come_back_with_a_file() {
+    // The file that has it, and the one whose header leaves it out.
+    for name in ["1.1-0.log", "1.1-1.log"] {
+        let (volume, hook) = (MemoryVolume::new(), Arc::new(NextSync::default()));
+        let mount = volume.mount(Arc::clone(&hook) as Arc<dyn StepHook>, None);
+        let store = store_on(&mount, &empty());
+        open(&store, 1).await.unwrap();
+        add(&store, 0).await;
+        submit(&store, 0, 0, 1).await.unwrap();
+        hook.0.store(true, Ordering::SeqCst);
+        submit(&store, 0, 1, 9).await.unwrap_err();
+        store.acquire(log(0), EPOCH).await.unwrap();
+        for end in 1..4 {
+            submit_sized(&store, 0, end, 1, 200_000).await.unwrap();
+        }
+        let sent = read_all(&store, 0).await.unwrap();
+        store.close().await.unwrap();
+        let mut found = files(&volume).await.into_iter();
+        let (path, bytes) = found.find(|(path, _)| path.file_name() == name).unwrap();
+        remove(&volume, &path).await;
+        assert_eq!(open(&store, 2).await.unwrap().damaged.len(), 1, "{name}");
+        store.close().await.unwrap();
+        write(&volume, &path, bytes).await;
+        open(&store, 3).await.unwrap();
+        assert!(read_all(&store, 0).await.unwrap() == sent, "{name}");
+    }
 }

@@ -58,6 +58,7 @@ pub(crate) fn every(each: i64, epoch: LeaderEpoch, seal: bool) -> Rewrite {
         upto: BATCHES - 1,
         seal,
         sieve: Arc::new(Every(each)),
+        bytes_per_second: None,
     }
 }
 

@@ -164,3 +164,15 @@ pub(crate) fn journal(files: &[(VolumePath, Vec<u8>)]) -> usize {
     let logs = logs.filter(|(_, (path, _))| path.as_str().ends_with(".log"));
     logs.max_by_key(|(_, (_, bytes))| bytes.len()).unwrap().0
 }
+
+/// Asks until it is so, for two minutes at most.
+pub(crate) async fn until(what: &str, is_so: impl AsyncFn() -> bool) {
+    let mut pace = tokio::time::interval(std::time::Duration::from_millis(20));
+    for _ in 0..6_000 {
+        pace.tick().await;
+        if is_so().await {
+            return;
+        }
+    }
+    panic!("never: {what}");
+}

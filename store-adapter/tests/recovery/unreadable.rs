@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use store_adapter::conformance::batch_of;
 use store_adapter::journal::{
-    JournalConfig, JournalCounters, JournalStore, MemoryIndex, OfflineShard,
+    IndexStore, JournalConfig, JournalCounters, JournalStore, MemoryIndex, OfflineShard,
 };
 use store_adapter::runtime::{BoxFuture, Env};
 use store_adapter::store::{LogStore, StoreError};
@@ -14,6 +14,7 @@ use store_adapter::volume::{Volume, VolumePath};
 
 use crate::support::{
     EPOCH, SHARD, add, config, files, io, journal, log, open, store_on, submit, submit_sized, tree,
+    until,
 };
 
 const BATCHES: i64 = 30;
@@ -166,4 +167,22 @@ async fn what_is_left_of_a_damaged_log_is_read_offline() {
         assert_eq!(offsets(&after), [3, 4]);
         files[at].1[byte] ^= 0x10;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_newest_file_that_ends_before_what_the_index_knows_is_damaged() {
+    let (volume, index) = (MemoryVolume::new(), Arc::new(MemoryIndex::new()));
+    let store = store_on(&volume, &index);
+    open(&store, 1).await.unwrap();
+    add(&store, 0).await;
+    submit_sized(&store, 0, 0, 1, 100_000).await.unwrap();
+    until("indexed", async || !index.scan(b"").unwrap().is_empty()).await;
+    let mut files = files(&volume).await;
+    let at = journal(&files);
+    files[at].1.truncate(50_000);
+    let (cut, config) = (Arc::new(tree(&files).await), config());
+    let counters = Arc::clone(&config.counters);
+    let store = JournalStore::new(Env::real(), cut, index, config);
+    open(&store, 2).await.unwrap();
+    assert_eq!(counters.damaged_files(), [files[at].0.as_str()]);
 }

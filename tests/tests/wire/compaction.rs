@@ -4,16 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kafka_protocol::messages::IncrementalAlterConfigsRequest;
-use kafka_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
 use kafka_protocol::records::RecordBatchDecoder;
 use tests::raw::batch::{BatchSpec, Record};
 use tests::raw::{RawClient, ops};
 
 use crate::fsyncs::counter;
-use crate::kit::{P, Target, answers, now_ms, on_kafka, produce, produce_request, text};
+use crate::kit::{P, Target, answers, now_ms, on_kafka, produce, produce_request};
 use crate::passing::until;
 use crate::reading::fetch_batch;
 
@@ -48,17 +44,7 @@ pub(crate) fn keyed(producer: P, time: i64, records: &[(&str, Option<&str>)]) ->
 pub(crate) const NOBODY: P = P(-1, -1, -1, 0);
 
 pub(crate) async fn set(client: &mut RawClient, topic: &str, key: &str, value: &str) {
-    let config = AlterableConfig::default()
-        .with_name(text(key))
-        .with_config_operation(0)
-        .with_value(Some(text(value)));
-    let resource = AlterConfigsResource::default()
-        .with_resource_type(2)
-        .with_resource_name(text(topic))
-        .with_configs(vec![config]);
-    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    let response = client.call(&request, 1).await.unwrap();
-    assert_eq!(response.responses[0].error_code, 0);
+    ops::set_config(client, topic, key, value).await.unwrap();
 }
 
 /// The records of one answer and behind which offset it ends, as the client library of somebody
@@ -104,7 +90,7 @@ async fn read_all(client: &mut RawClient, topic: &str) -> Vec<Seen> {
 }
 
 /// Makes segments close until nothing but `expected` is left, which is there all the time.
-async fn await_left(client: &mut RawClient, topic: &str, expected: &[Seen]) {
+pub(crate) async fn await_left(client: &mut RawClient, topic: &str, expected: &[Seen]) {
     let mut pace = tokio::time::interval(Duration::from_millis(50));
     let mut found = Vec::new();
     for _ in 0..3600 {
@@ -220,6 +206,52 @@ async fn a_tombstone_goes_after_its_time() {
     await_left(&mut gone, "tombstone-gone", &left).await;
     // By default it stays for a day.
     await_left(&mut kept, "tombstone-kept", &newest(&sent)).await;
+}
+
+#[tokio::test]
+async fn a_tombstone_goes_though_nothing_more_is_written() {
+    if on_kafka() {
+        return;
+    }
+    let target = Target::start(&SOON);
+    let configs = [EAGER[0], ("delete.retention.ms", "500")];
+    let mut client = target.with_configs("idle", 1, &configs).await;
+    for record in [("k", Some("v")), ("k", None), (TICK, Some("x"))] {
+        let batch = keyed(NOBODY, now_ms(), &[record]);
+        assert_eq!(produce(&mut client, "idle", batch).await.0, 0);
+    }
+    set(&mut client, "idle", "cleanup.policy", "compact").await;
+    let mut pace = tokio::time::interval(Duration::from_millis(50));
+    for _ in 0..2400 {
+        pace.tick().await;
+        if read_all(&mut client, "idle").await.is_empty() {
+            return;
+        }
+    }
+    panic!("the tombstone stays");
+}
+
+#[tokio::test]
+async fn a_trickle_of_records_does_not_keep_its_first_one_young() {
+    if on_kafka() {
+        return;
+    }
+    let target = Target::start(&SOON);
+    for key in ["segment.ms", "max.compaction.lag.ms"] {
+        let configs = [("cleanup.policy", "compact"), (key, "1000")];
+        let mut client = target.with_configs(key, 1, &configs).await;
+        let mut pace = tokio::time::interval(Duration::from_millis(250));
+        for sent in 1.. {
+            pace.tick().await;
+            let batch = keyed(NOBODY, now_ms(), &[("k", Some("v"))]);
+            assert_eq!(produce(&mut client, key, batch).await.0, 0);
+            if read_all(&mut client, key).await.len() < sent {
+                break;
+            }
+            // So many are still one piece to the store.
+            assert!(sent < 200, "{key} does not count");
+        }
+    }
 }
 
 #[tokio::test]

@@ -15,8 +15,10 @@ use kafka_protocol::messages::{
 use tests::raw::batch::Record;
 use tests::raw::{RawClient, group, ops};
 
+use crate::compaction::{EAGER, NOBODY, SOON, await_left, keyed, set};
 use crate::fsyncs::counter;
-use crate::kit::{P, Target, differs, end_of, on_kafka, plain, produce, text};
+use crate::kit::{P, Target, differs, end_of, now_ms, on_kafka, plain, produce, text};
+use crate::passing::until;
 use crate::reading::{fetch_batch, fetch_request, partitions};
 
 /// Stops the gateway hard, runs `harm` on its data directory, and starts it again.
@@ -546,4 +548,47 @@ async fn a_group_that_cannot_be_read_is_an_error_at_each_partition() {
         let whole = if version >= 2 { expected.0 } else { 0 };
         assert_eq!(response.error_code, whole, "v{version}");
     }
+}
+
+#[tokio::test]
+async fn compaction_goes_on_behind_a_damaged_file_and_brings_no_deleted_key_back() {
+    if on_kafka() {
+        return;
+    }
+    let target = Target::start(&SOON);
+    target.with_topic("hurt", 1).await;
+    let mut client = target.with_configs("table", 1, &EAGER).await;
+    let send = async |client: &mut RawClient, topic, key, value| {
+        let batch = keyed(NOBODY, now_ms(), &[(key, value)]);
+        let (code, offset) = produce(client, topic, batch).await;
+        assert_eq!(code, 0);
+        (offset, key.to_owned(), value.map(str::to_owned))
+    };
+    send(&mut client, "hurt", "k", Some("a bit of this")).await;
+    let old = send(&mut client, "table", "deleted", Some("old")).await;
+    harmed(&target, |data_dir| {
+        let path = &journals(data_dir)[0];
+        let mut bytes = fs::read(path).unwrap();
+        let at = bytes.windows(13).position(|at| at == b"a bit of this");
+        bytes[at.unwrap()] ^= 1;
+        overwrite(path, &bytes);
+    });
+    let mut client = target.connect().await;
+    ops::await_topic(&mut client, "table", 1).await.unwrap();
+    let tombstone = send(&mut client, "table", "deleted", None).await;
+    set(&mut client, "table", "delete.retention.ms", "0").await;
+    set(&mut client, "table", "cleanup.policy", "compact").await;
+    // A tombstone would go with the second pass; the last ones know nothing of those before.
+    for pass in 0..6 {
+        if pass == 3 {
+            target.kill_and_restart();
+            client = target.connect().await;
+            ops::await_topic(&mut client, "table", 1).await.unwrap();
+        }
+        send(&mut client, "table", "hot", Some("goes")).await;
+        let hot = send(&mut client, "table", "hot", Some("stays")).await;
+        await_left(&mut client, "table", &[old.clone(), tombstone.clone(), hot]).await;
+    }
+    let gauge = "fencepost_compaction_uncleanable_partitions ";
+    until("it is shown", || counter(&target, gauge) == 1).await;
 }

@@ -12,6 +12,7 @@ use tests::gatewayproc::{Gateway, GatewayOptions};
 use tests::raw::batch::Record;
 use tests::raw::{RawClient, ops};
 
+use crate::compaction::{NOBODY, keyed, set};
 use crate::kit::{P, end_of, get, on_kafka, produce_request};
 use crate::reading::fetch_batch;
 use crate::trimming;
@@ -395,6 +396,8 @@ async fn deleting_goes_on_where_others_have_filled_the_disk() {
     disk.fill();
     let mut pace = tokio::time::interval(Duration::from_millis(50));
     let mut refused = 0;
+    let lowered = ops::set_config(&mut client, "deleted", "retention.bytes", "100000000");
+    lowered.await.unwrap();
     while trimming::delete(&mut client, 2, "trimmed", &[(0, -1)]).await != [(0, 0, 60)] {
         pace.tick().await;
         refused += 1;
@@ -548,4 +551,64 @@ fn plain_of(len: usize) -> bytes::Bytes {
     let mut spec = P(-1, -1, -1, 0).spec();
     spec.records = vec![Record::value(vec![b'x'; len])];
     spec.build()
+}
+
+#[tokio::test]
+async fn deleting_or_compacting_one_of_two_topics_that_share_all_files_makes_room() {
+    if on_kafka() {
+        return;
+    }
+    // Of each five batches so many stay.
+    let (journal, kv) = (("sled:", 100), ("sled:?layout=kv", 300));
+    for ((store, mib), stay, compact) in [
+        (journal, 1, false),
+        (journal, 3, false),
+        (journal, 1, true),
+        (kv, 1, false),
+        (kv, 1, true),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = SmallDisk::mount(&dir.path().join("data"), mib);
+        let options = GatewayOptions {
+            overrides: vec![
+                format!("store={store}"),
+                "log.cleaner.backoff.ms=100".to_owned(),
+            ],
+            ..GatewayOptions::default()
+        };
+        let gateway = Gateway::start(&disk.0, &options).unwrap();
+        let mut client = RawClient::connect(gateway.address()).await.unwrap();
+        for topic in ["kept", "deleted"] {
+            ops::create_topic(&mut client, topic, 1, &[]).await.unwrap();
+        }
+        let batch = keyed(NOBODY, 0, &[("k", Some(&"v".repeat(100_000)))]);
+        let send = async |client: &mut RawClient, topic| {
+            let sent = ops::produce(client, topic, 0, batch.clone()).await;
+            let code = sent.unwrap().error_code;
+            assert!([0, 7, 56].contains(&code), "{code}");
+            code == 0
+        };
+        let mut sent = 0;
+        while send(
+            &mut client,
+            if sent % 5 < stay { "kept" } else { "deleted" },
+        )
+        .await
+        {
+            sent += 1;
+        }
+        if compact {
+            set(&mut client, "deleted", "cleanup.policy", "compact").await;
+        } else {
+            ops::delete_topic(&mut client, "deleted").await.unwrap();
+        }
+        let (mut pace, mut refused) = (tokio::time::interval(Duration::from_millis(50)), 0);
+        for _ in 0..sent / 4 {
+            while !send(&mut client, "kept").await {
+                pace.tick().await;
+                refused += 1;
+                assert!(refused < 2400, "{store} stays full: {stay} of 5, {compact}");
+            }
+        }
+    }
 }

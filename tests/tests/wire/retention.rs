@@ -2,15 +2,10 @@
 
 use std::time::Duration;
 
-use kafka_protocol::messages::IncrementalAlterConfigsRequest;
-use kafka_protocol::messages::incremental_alter_configs_request::{
-    AlterConfigsResource, AlterableConfig,
-};
-use kafka_protocol::protocol::StrBytes;
 use tests::raw::batch::{BatchSpec, Record};
 use tests::raw::{RawClient, ops};
 
-use crate::compaction::{NOBODY, keyed};
+use crate::compaction::{NOBODY, keyed, set};
 use crate::kit::{P, Target, now_ms, on_kafka, produce};
 use crate::reading::fetch_request;
 
@@ -49,21 +44,6 @@ pub(crate) async fn begins_at(client: &mut RawClient, topic: &str, wanted: i64) 
         pace.tick().await;
         assert_eq!(start(client, topic).await, wanted);
     }
-}
-
-async fn set(client: &mut RawClient, topic: &str, key: &str, value: &str) {
-    let text = |text: &str| StrBytes::from_string(text.to_owned());
-    let config = AlterableConfig::default()
-        .with_name(text(key))
-        .with_config_operation(0)
-        .with_value(Some(text(value)));
-    let resource = AlterConfigsResource::default()
-        .with_resource_type(2)
-        .with_resource_name(text(topic))
-        .with_configs(vec![config]);
-    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    let response = client.call(&request, 1).await.unwrap();
-    assert_eq!(response.responses[0].error_code, 0);
 }
 
 #[tokio::test]

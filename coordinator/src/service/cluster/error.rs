@@ -21,7 +21,10 @@ pub enum StartError {
         remembered: String,
     },
     /// The volume belongs to another cluster.
-    #[error("this data directory belongs to cluster {remembered}, but the volume to {found}")]
+    #[error(
+        "this data directory belongs to cluster {remembered}, but the volume to {found}; \
+         the file cluster-id of the index directory remembers it"
+    )]
     OtherCluster {
         /// The cluster that was remembered.
         remembered: String,

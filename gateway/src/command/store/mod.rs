@@ -209,8 +209,12 @@ impl Opened {
         if logs.is_empty() {
             // It may lie in one of those.
             self.whole()?;
+            let partition = part
+                .partition
+                .map(|n| format!(", partition {n},"))
+                .unwrap_or_default();
             return Err(Failure::Refused(format!(
-                "no log of topic {name:?} in this store"
+                "no log of topic {name:?}{partition} in this store"
             )));
         }
         Ok(logs)

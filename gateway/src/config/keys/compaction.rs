@@ -38,6 +38,13 @@ pub(super) const KEYS: &[Key] = &[
          is compacted part by part.",
     ),
     used(
+        "log.cleaner.io.max.bytes.per.second",
+        Kind::Rate,
+        "1.7976931348623157E308",
+        "How much compaction reads and writes at most, on average. Whatever it is, compaction \
+         rests as long as it has worked.",
+    ),
+    used(
         "log.cleaner.min.cleanable.ratio",
         Kind::Ratio,
         "0.5",

@@ -6,6 +6,7 @@
 //! (`INV-P4`). That snapshot is written before anything goes: what the log told of producers and
 //! transactions is in it (`INV-P5`).
 
+mod due;
 mod plan;
 #[cfg(test)]
 mod samples;
@@ -17,24 +18,25 @@ pub use scan::Scan;
 pub use survivors::{Aborted, LastWritten, NewestOffsets, Survivors, last_written};
 
 use std::collections::BTreeSet;
+use std::fmt;
+use std::num::NonZeroU64;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::{AtomicI64, Ordering};
 
-use coordinator::machine::producer::ProducerStates;
 use futures_util::future::join_all;
-use store_adapter::store::{Piece, Rewrite, Rewritten};
+use store_adapter::ids::LogId;
+use store_adapter::runtime::Pace;
+use store_adapter::store::{Left, Rewrite, Rewritten, Sieve, StoredBatch};
 
-use super::retention::MOST_BYTES;
-use super::{Partition, RetentionRules, Status, TrimError, Visible, caught_up};
+use super::{Partition, RetentionRules, Status, TrimError, caught_up};
 
 /// Bytes read at once.
 const READ_BYTES: usize = 1 << 20;
-/// Pause behind each read: about 64 MiB/s at most.
-const PAUSE: Duration = Duration::from_millis(15);
 /// Most partitions that are handed to the store at once.
-const TOGETHER_MAX: usize = 64;
-/// How long a log is left alone of which a file could not be written anew, ms.
-const STUCK_MS: i64 = 600_000;
+const TOGETHER_MAX: usize = 1024;
+/// How long a log is left alone with which a pass came no further, ms: twice as long each time.
+const STUCK_MS: RangeInclusive<i64> = 1_000..=600_000;
 
 /// What compaction remembers of a partition. Without it the whole log is looked at.
 #[derive(Debug, Default)]
@@ -43,12 +45,26 @@ pub(super) struct Cleaned {
     upto: i64,
     /// Whether there is something of a transaction below it.
     transactional: bool,
-    /// Behind the last batch of which it is known that it can't be taken apart.
+    /// Behind the last batch of which it is known that it can't be taken apart or replaced.
     opaque_upto: Option<i64>,
+    /// The latest delete horizon that something below it waits for; 0 is none.
+    awaited_ms: i64,
     /// Left alone until then, ms since the Unix epoch.
     not_before_ms: i64,
+    /// For how long that was, ms; 0 if the last pass came further.
+    stuck_ms: i64,
     /// The time of the first piece from an offset on, by `max.compaction.lag.ms`.
     first: Option<(i64, i64)>,
+    /// The same of the first piece that is not settled, by `segment.ms`.
+    first_open: Option<(i64, i64)>,
+}
+
+impl Cleaned {
+    /// A pass came no further: the next one would read as much, perhaps for as little.
+    fn stick(&mut self, now_ms: i64) {
+        self.stuck_ms = (self.stuck_ms * 2).clamp(*STUCK_MS.start(), *STUCK_MS.end());
+        self.not_before_ms = now_ms.saturating_add(self.stuck_ms);
+    }
 }
 
 /// How a pass is to go.
@@ -63,6 +79,39 @@ pub struct CompactionPass {
     pub budget: usize,
     /// Whether the file that is being written may be closed.
     pub may_seal: bool,
+    /// `log.cleaner.io.max.bytes.per.second`; `None` is no limit.
+    pub bytes_per_second: Option<NonZeroU64>,
+}
+
+/// How a log is to be compacted as its topic is now; `None`: not at all.
+pub type PassOf = Arc<dyn Fn(LogId) -> Option<CompactionPass> + Send + Sync>;
+
+/// A sieve that stands while the configs of its topic allow what it was made by.
+struct WhileAllowed {
+    sieve: Arc<dyn Sieve>,
+    log: LogId,
+    rules: CompactionRules,
+    pass_of: PassOf,
+}
+
+impl fmt::Debug for WhileAllowed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.sieve.fmt(f)
+    }
+}
+
+impl Sieve for WhileAllowed {
+    fn sift(&self, batch: &StoredBatch) -> Left {
+        self.sieve.sift(batch)
+    }
+
+    fn sift_behind_unsifted(&self, batch: &StoredBatch) -> Left {
+        self.sieve.sift_behind_unsifted(batch)
+    }
+
+    fn stands(&self) -> bool {
+        (self.pass_of)(self.log).is_some_and(|now| now.rules.allow(&self.rules))
+    }
 }
 
 /// What a pass did.
@@ -79,6 +128,8 @@ pub struct Compacted {
 struct Judged {
     scan: Scan,
     rewrite: Rewrite,
+    /// See [`Survivors::awaited_ms`].
+    awaited_ms: Arc<AtomicI64>,
     /// Bytes of memory for what is known of it.
     bytes: usize,
 }
@@ -90,18 +141,18 @@ type Outcome = Result<Option<Compacted>, TrimError>;
 /// what was done, if anything. Their logs lie in the same files: what comes due together is handed
 /// to the store together, and the memory for keys is one for all.
 ///
-/// That takes long. So each is asked for when it is looked at, and again before anything of it
-/// goes: what a change of configs keeps that was answered meanwhile must stay.
+/// That takes long. So each is asked for when it is looked at, and again before each part of it
+/// is replaced: what a change of configs keeps that was answered meanwhile must stay.
 pub async fn compact_together(
     partitions: impl IntoIterator<Item = Arc<Partition>>,
-    pass_of: &(dyn Fn(&Partition) -> Option<CompactionPass> + Send + Sync),
+    pass_of: PassOf,
     tell: &mut (dyn FnMut(&Partition, Outcome) + Send),
 ) {
     let mut partitions = partitions.into_iter();
     loop {
         let (mut due, mut bytes) = (Vec::new(), 0_usize);
         for partition in partitions.by_ref() {
-            let Some(pass) = pass_of(&partition) else {
+            let Some(pass) = pass_of(partition.id) else {
                 continue;
             };
             let budget = pass.budget.saturating_sub(bytes);
@@ -111,9 +162,15 @@ pub async fn compact_together(
             {
                 Ok(None) => tell(&partition, Ok(None)),
                 Err(error) => tell(&partition, Err(error)),
-                Ok(Some(judged)) => {
+                Ok(Some(mut judged)) => {
                     bytes = bytes.saturating_add(judged.bytes);
-                    due.push((partition, pass.rules, judged));
+                    judged.rewrite.sieve = Arc::new(WhileAllowed {
+                        sieve: judged.rewrite.sieve,
+                        log: partition.id,
+                        rules: pass.rules,
+                        pass_of: Arc::clone(&pass_of),
+                    });
+                    due.push((partition, judged));
                 }
             }
             // The next one finds at least half of the memory free.
@@ -124,14 +181,14 @@ pub async fn compact_together(
         if due.is_empty() {
             return;
         }
-        due.retain(|(partition, rules, _)| {
-            let stands = pass_of(partition).is_some_and(|pass| pass.rules == *rules);
+        due.retain(|(partition, judged)| {
+            let stands = judged.rewrite.sieve.stands();
             if !stands {
                 tell(partition, Ok(None));
             }
             stands
         });
-        let rewriting = due.into_iter().map(|(partition, _, judged)| async move {
+        let rewriting = due.into_iter().map(|(partition, judged)| async move {
             let done = partition.rewrite_records(judged).await;
             (partition, done)
         });
@@ -155,132 +212,52 @@ impl Partition {
 
     /// Finds out what of the log survives, and makes durable what it will tell no more.
     async fn judge_records(&self, pass: CompactionPass) -> Result<Option<Judged>, TrimError> {
-        let Some(plan) = self.plan_compaction(&pass).await? else {
+        if self.deps.env.clock.wall_ms() < self.cleaned.lock().not_before_ms {
+            return Ok(None);
+        }
+        let plan = self.plan_compaction(&pass).await?;
+        let Some(plan) = plan.or_else(|| self.plan_expiry()) else {
+            if pass.may_seal {
+                // What it was stuck with is not to be done any more.
+                self.cleaned.lock().stuck_ms = 0;
+            }
             return Ok(None);
         };
-        let (survivors, scan, bytes) = self.look_for_survivors(&pass, plan.upto).await?;
+        let looked = self.look_for_survivors(&pass, plan.upto).await;
+        if let Err(TrimError::Storage(_)) = looked {
+            self.cleaned.lock().stick(self.deps.env.clock.wall_ms());
+        }
+        let (survivors, scan, bytes) = looked?;
         self.forget_aborted(&survivors.needless_markers);
         // From here on the log alone does not tell everything any more.
         self.write_snapshot()
             .await
             .map_err(TrimError::Unavailable)?;
+        let awaited_ms = Arc::clone(&survivors.awaited_ms);
+        let known_upto = scan.end().max(self.cleaned.lock().upto);
         let rewrite = Rewrite {
             log: self.id,
             epoch: self.epoch,
-            upto: scan.end().min(plan.upto),
+            upto: known_upto.min(plan.upto),
             seal: plan.seal,
             sieve: Arc::new(survivors),
+            bytes_per_second: pass.bytes_per_second,
         };
         Ok(Some(Judged {
             scan,
             rewrite,
+            awaited_ms,
             bytes,
         }))
     }
 
     async fn rewrite_records(&self, judged: Judged) -> Result<Compacted, TrimError> {
         let sealed = judged.rewrite.seal;
-        let rewritten = self.deps.store.rewrite(judged.rewrite).await?;
-        self.remember(&judged.scan, &rewritten);
+        let rewritten = self.deps.store.rewrite(judged.rewrite.clone()).await;
+        let stick = |_: &_| self.cleaned.lock().stick(self.deps.env.clock.wall_ms());
+        let rewritten = rewritten.inspect_err(stick)?;
+        self.remember(&judged, &rewritten);
         Ok(Compacted { rewritten, sealed })
-    }
-
-    async fn plan_compaction(&self, pass: &CompactionPass) -> Result<Option<Plan>, TrimError> {
-        let now_ms = self.deps.env.clock.wall_ms();
-        let (visible, last) = self.look(ProducerStates::last_batch);
-        let (Some(settled), Some(last)) = (self.deps.store.settled(self.id), last) else {
-            return Ok(None);
-        };
-        let Visible {
-            log_start,
-            high_watermark,
-            last_stable,
-            ..
-        } = visible;
-        let upto = last_stable.min(high_watermark).min(last.base_offset);
-        let (clean_upto, not_before_ms) = {
-            let cleaned = self.cleaned.lock();
-            (cleaned.upto.max(log_start), cleaned.not_before_ms)
-        };
-        let reach = if pass.may_seal {
-            upto
-        } else {
-            upto.min(settled)
-        };
-        let closed = self.state.lock().status != Status::Open;
-        if closed || clean_upto >= reach || now_ms < not_before_ms {
-            return Ok(None);
-        }
-        let Some(size) = self.deps.store.size(self.id) else {
-            return Ok(None);
-        };
-        let look = Look {
-            clean_upto,
-            settled,
-            upto,
-            now_ms,
-            may_seal: pass.may_seal,
-            segment_bytes: pass.retention.segment_bytes,
-            segment_ms: pass.retention.segment_ms,
-        };
-        if !self.may_be_due(pass.rules, look, log_start).await? {
-            return Ok(None);
-        }
-        let mut planner = Planner::new(pass.rules, look);
-        let (mut next, mut behind) = (clean_upto, 0_u64);
-        loop {
-            let pieces = self.deps.store.pieces(self.id, next, MOST_BYTES).await?;
-            let Some(last) = pieces.last() else { break };
-            next = last.last.saturating_add(1);
-            for piece in &pieces {
-                behind = behind.saturating_add(piece.bytes);
-                planner.push(piece);
-            }
-            if planner.is_idle() {
-                return Ok(None);
-            }
-        }
-        let before = self.bytes_before(log_start, size.from).await?;
-        let clean_bytes = size.bytes.saturating_add(before).saturating_sub(behind);
-        Ok(planner.finish(clean_bytes))
-    }
-
-    /// Whether it may be time, as far as that can be told without a look at more than one piece:
-    /// there is no more to be compacted than what is counted, and no less that is clean.
-    async fn may_be_due(
-        &self,
-        rules: CompactionRules,
-        look: Look,
-        log_start: i64,
-    ) -> Result<bool, TrimError> {
-        let Some(parts) = self.deps.store.parts(self.id, log_start) else {
-            return Ok(true);
-        };
-        let mut planner = Planner::new(rules, look);
-        // Nothing is older than it can be.
-        if rules.max_lag_ms < look.now_ms
-            && let Some(first_time) = self.first_time(look.clean_upto).await?
-        {
-            planner.begins(first_time);
-        }
-        for part in &parts {
-            planner.push_part(part);
-        }
-        let clean = |part: &&Piece| part.base >= log_start && part.last < look.clean_upto;
-        let clean = parts.iter().filter(clean).map(|part| part.bytes).sum();
-        Ok(planner.finish(clean).is_some())
-    }
-
-    /// When the first piece from an offset on is of.
-    async fn first_time(&self, from: i64) -> Result<Option<i64>, TrimError> {
-        let known = self.cleaned.lock().first.filter(|(of, _)| *of == from);
-        if let Some((_, time)) = known {
-            return Ok(Some(time));
-        }
-        let pieces = self.deps.store.pieces(self.id, from, 1).await?;
-        let time = pieces.first().map(|piece| piece.max_timestamp);
-        self.cleaned.lock().first = time.map(|time| (from, time));
-        Ok(time)
     }
 
     /// Reads the log, and says what of it survives, and how much memory that needs.
@@ -313,6 +290,7 @@ impl Partition {
             clean_upto
         };
         let mut room = true;
+        let mut pace = Pace::new(&self.deps.env.clock, pass.bytes_per_second);
         while room && next < upto {
             if self.state.lock().status != Status::Open {
                 return Err(TrimError::NotLeader);
@@ -322,8 +300,8 @@ impl Partition {
             let Some(last) = batches.last() else { break };
             next = last.last_offset.saturating_add(1);
             room = batches.iter().all(|batch| scan.take(batch));
-            drop(batches);
-            self.deps.env.clock.sleep(PAUSE).await;
+            let read = batches.into_iter().map(|batch| batch.bytes.len() as u64);
+            pace.after(read.sum()).await;
         }
         if scan.opaque > 0 {
             let batches = scan.opaque;
@@ -338,6 +316,7 @@ impl Partition {
             now_ms: self.deps.env.clock.wall_ms(),
             delete_retention_ms: pass.rules.delete_retention_ms,
             tombstones_stay: opaque || scan.opaque > 0,
+            awaited_ms: Arc::default(),
         };
         let bytes = bytes.saturating_add(survivors.known_bytes());
         Ok((survivors, scan, bytes))
@@ -351,18 +330,41 @@ impl Partition {
         }
     }
 
-    fn remember(&self, scan: &Scan, rewritten: &Rewritten) {
+    fn remember(&self, judged: &Judged, rewritten: &Rewritten) {
+        let (scan, stands) = (&judged.scan, judged.rewrite.sieve.stands());
+        let log_start = self.visible().log_start;
         self.oldest.forget();
         let mut cleaned = self.cleaned.lock();
-        cleaned.first = None;
+        (cleaned.first, cleaned.first_open) = (None, None);
         cleaned.transactional = scan.transactional;
+        if rewritten.unsifted_upto > cleaned.opaque_upto {
+            let what = "a part of it lies in a damaged file and is not compacted; tombstones stay";
+            tracing::warn!(topic = %self.topic(), log = %self.id, "{what}");
+            cleaned.opaque_upto = rewritten.unsifted_upto;
+        }
         if scan.opaque > 0 {
             cleaned.opaque_upto = cleaned.opaque_upto.max(Some(scan.end()));
         }
-        if rewritten.upto <= cleaned.upto {
+        // Of what it did not come to, what was known holds.
+        let unseen = if rewritten.upto < cleaned.upto {
+            cleaned.awaited_ms
+        } else {
+            0
+        };
+        cleaned.awaited_ms = judged.awaited_ms.load(Ordering::Relaxed).max(unseen);
+        if rewritten.upto > cleaned.upto.max(log_start) || rewritten.upto >= judged.rewrite.upto {
+            cleaned.stuck_ms = 0;
+        } else if stands {
             // A file of the log can't be written anew: why, the store has said.
-            cleaned.not_before_ms = self.deps.env.clock.wall_ms().saturating_add(STUCK_MS);
+            cleaned.stick(self.deps.env.clock.wall_ms());
         }
         cleaned.upto = cleaned.upto.max(rewritten.upto);
+    }
+
+    /// Whether the last pass came no further, or a part of the log has to stay as it is.
+    pub fn is_uncleanable(&self) -> bool {
+        let log_start = self.visible().log_start;
+        let cleaned = self.cleaned.lock();
+        cleaned.stuck_ms > 0 || cleaned.opaque_upto > Some(log_start)
     }
 }

@@ -30,6 +30,13 @@ impl Default for CompactionRules {
     }
 }
 
+impl CompactionRules {
+    /// Whether all that goes by `other` may go by these, too.
+    pub fn allow(&self, other: &Self) -> bool {
+        self.min_lag_ms <= other.min_lag_ms && self.delete_retention_ms <= other.delete_retention_ms
+    }
+}
+
 /// A log at the moment of the decision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Look {
@@ -130,6 +137,11 @@ impl Planner {
     /// Tells the time of the first piece.
     pub fn begins(&mut self, first_time: i64) {
         self.first_time = Some(first_time);
+    }
+
+    /// Tells the time of the first piece in the file that is being written.
+    pub fn opens(&mut self, open_time: i64) {
+        self.open_time = Some(open_time);
     }
 
     /// Whether there is nothing to be done, whatever comes.

@@ -13,6 +13,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
 use coordinator::machine::producer::{AbortedTxn, BatchMetadata, ProducerStates};
@@ -105,9 +106,11 @@ pub struct Survivors {
     pub now_ms: i64,
     /// `delete.retention.ms`.
     pub delete_retention_ms: i64,
-    /// Whether tombstones stay however old they are: a batch that can't be taken apart may hold an
-    /// older record of their key, which would be there again without them.
+    /// Whether tombstones stay however old they are: a batch that can't be taken apart, or lies in
+    /// a damaged file, may hold an older record of their key, which would be back without them.
     pub tombstones_stay: bool,
+    /// Is told the latest delete horizon that a judged batch waits for; 0 is none.
+    pub awaited_ms: Arc<AtomicI64>,
 }
 
 /// The last batches of the producers of a partition, as far as they matter below `upto`.
@@ -129,6 +132,10 @@ impl Sieve for Survivors {
     fn sift(&self, batch: &StoredBatch) -> Left {
         self.judge(&batch.bytes)
     }
+
+    fn sift_behind_unsifted(&self, batch: &StoredBatch) -> Left {
+        self.left(&batch.bytes, true)
+    }
 }
 
 impl Survivors {
@@ -139,16 +146,23 @@ impl Survivors {
 
     /// What is left of a batch. One that can't be taken apart stays as it is.
     pub fn judge(&self, batch: &Bytes) -> Left {
+        self.left(batch, self.tombstones_stay)
+    }
+
+    fn left(&self, batch: &Bytes, tombstones_stay: bool) -> Left {
         let Ok(header) = BatchHeader::read(batch) else {
             return Left::Whole;
         };
+        if let Some(horizon) = header.delete_horizon().filter(|_| self.is_early(&header)) {
+            self.awaited_ms.fetch_max(horizon, Ordering::Relaxed);
+        }
         if header.is_control() {
             return self.marker(&header, batch);
         }
         let left = if self.aborted.has(&header) {
             Ok(Rebuilt::Nothing)
         } else {
-            self.records(&header, batch)
+            self.records(&header, batch, tombstones_stay)
         };
         match left {
             Err(_) | Ok(Rebuilt::Same) => Left::Whole,
@@ -159,7 +173,16 @@ impl Survivors {
         }
     }
 
-    fn records(&self, header: &BatchHeader, batch: &Bytes) -> Result<Rebuilt, RebuildError> {
+    fn records(
+        &self,
+        header: &BatchHeader,
+        batch: &Bytes,
+        tombstones_stay: bool,
+    ) -> Result<Rebuilt, RebuildError> {
+        if tombstones_stay {
+            // Their time begins when they are alone.
+            return rebuild(batch, None, |record| self.is_newest(header, record));
+        }
         let mut tombstones = false;
         let left = rebuild(batch, None, |record| {
             let kept = self.keeps(header, record);
@@ -175,6 +198,10 @@ impl Survivors {
     }
 
     fn keeps(&self, header: &BatchHeader, record: &Record<'_>) -> bool {
+        self.is_newest(header, record) && (record.value.is_some() || self.is_early(header))
+    }
+
+    fn is_newest(&self, header: &BatchHeader, record: &Record<'_>) -> bool {
         let Some(key) = record.key else {
             return false;
         };
@@ -185,7 +212,6 @@ impl Survivors {
             return newest.is_some_and(|newest| offset < newest);
         }
         newest.is_none_or(|newest| offset >= newest)
-            && (record.value.is_some() || self.tombstones_stay || self.is_early(header))
     }
 
     fn marker(&self, header: &BatchHeader, batch: &Bytes) -> Left {
@@ -215,8 +241,11 @@ impl Survivors {
             .is_none_or(|horizon| self.now_ms < horizon)
     }
 
+    /// The delete horizon of a batch that gets one now.
     fn horizon(&self) -> i64 {
-        self.now_ms.saturating_add(self.delete_retention_ms)
+        let horizon = self.now_ms.saturating_add(self.delete_retention_ms);
+        self.awaited_ms.fetch_max(horizon, Ordering::Relaxed);
+        horizon
     }
 
     fn is_last_of_producer(&self, header: &BatchHeader) -> bool {

@@ -1,5 +1,5 @@
 use super::*;
-use crate::partition::compaction::samples::{Sample, in_txn, marker, plain, sample, shown};
+use crate::partition::compaction::samples::{Sample, in_txn, marker, plain, sample, shown, stored};
 
 /// The table's own: `a` is newest at 11, `b` at 20, `c` at 12.
 fn survivors() -> Survivors {
@@ -35,7 +35,7 @@ fn survivors() -> Survivors {
         ]),
         now_ms: 50_000,
         delete_retention_ms: 100,
-        tombstones_stay: false,
+        ..Survivors::default()
     }
 }
 
@@ -126,7 +126,9 @@ fn what_has_a_horizon_goes_when_it_is_passed() {
         // It waits for nothing but the producer.
         assert_eq!(left(&survivors, &empty), "whole");
     }
+    assert_eq!(survivors.sift_behind_unsifted(&stored(&mixed)), Left::Whole);
     survivors.tombstones_stay = true;
+    assert_eq!(left(&survivors, &plain(19, "x=1 b")), "whole");
     assert_eq!(left(&survivors, &mixed), "whole");
     survivors.producers.clear();
     assert_eq!(left(&survivors, &empty), "nothing");

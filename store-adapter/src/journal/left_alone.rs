@@ -1,0 +1,75 @@
+//! Closed files that are not written anew: damaged ones for good, and for a while those with which
+//! it fails again and again. Each try reads and writes up to where it fails, and keeps others
+//! waiting.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::file::FileId;
+
+/// How long a file is left alone after its second failure; twice as long after each further one.
+const WAIT_MIN: Duration = Duration::from_secs(5);
+const WAIT_MAX: Duration = Duration::from_mins(5);
+
+/// The files of one shard that are left alone.
+#[derive(Debug, Default)]
+pub(super) struct LeftAlone {
+    damaged: BTreeSet<FileId>,
+    /// How long each waits after its next failure.
+    waits: BTreeMap<FileId, Duration>,
+    /// Until when those wait that do, by the monotonic clock.
+    until: BTreeMap<FileId, Duration>,
+}
+
+impl LeftAlone {
+    pub(super) fn damaged(&mut self, id: FileId) {
+        self.damaged.insert(id);
+    }
+
+    pub(super) fn is_damaged(&self, id: FileId) -> bool {
+        self.damaged.contains(&id)
+    }
+
+    pub(super) fn failed(&mut self, id: FileId, now: Duration) {
+        let wait = self.waits.entry(id).or_default();
+        self.until.insert(id, now.saturating_add(*wait));
+        *wait = (*wait * 2).clamp(WAIT_MIN, WAIT_MAX);
+    }
+
+    /// Ends the waits that are over, and forgets files that are gone; whether any still waits.
+    pub(super) fn wake(&mut self, now: Duration, is_there: impl Fn(FileId) -> bool) -> bool {
+        self.waits.retain(|id, _| is_there(*id));
+        self.until.retain(|_, until| *until > now);
+        !self.until.is_empty()
+    }
+
+    pub(super) fn has(&self, id: FileId) -> bool {
+        self.is_damaged(id) || self.until.contains_key(&id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::{OwnerEpoch, ShardId};
+
+    #[test]
+    fn a_file_that_always_fails_is_tried_ever_less_often() {
+        let id = FileId {
+            shard: ShardId(0),
+            epoch: OwnerEpoch::single(1),
+            seq: 0,
+        };
+        let (mut left_alone, mut tried) = (LeftAlone::default(), Vec::new());
+        for second in 0..1_000 {
+            let now = Duration::from_secs(second);
+            let waits = left_alone.wake(now, |_| true);
+            assert_eq!(waits, left_alone.has(id));
+            if !waits {
+                tried.push(second);
+                left_alone.failed(id, now);
+            }
+        }
+        assert_eq!(tried, [0, 1, 6, 16, 36, 76, 156, 316, 616, 916]);
+    }
+}

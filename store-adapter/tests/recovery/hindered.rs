@@ -1,0 +1,170 @@
+//! Space is given back though something is in the way: damage, a full volume, a sieve that is not
+//! wanted any more, unlinks that fail.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use store_adapter::journal::{JournalConfig, JournalStore, MemoryIndex};
+use store_adapter::runtime::{BoxFuture, Env};
+use store_adapter::store::{Left, LogStore, Op, Rewrite, Sieve, StoredBatch};
+use store_adapter::volume::Volume;
+use store_adapter::volume::memory::{MemoryVolume, Step, StepFault, StepHook, StepOp, StepOutcome};
+
+use crate::sift::{BATCHES, every, fill, is_empty};
+use crate::support::{
+    EPOCH, add, files, io, log, open, read_all, store_on, submit_sized, tree, until,
+};
+
+async fn offsets(store: &JournalStore, partition: u32) -> Vec<i64> {
+    let left = read_all(store, partition).await.unwrap();
+    let full = left.iter().filter(|batch| !is_empty(batch));
+    full.map(|batch| batch.base_offset).collect()
+}
+
+/// Leaves nothing; behind what was passed over, every tenth.
+#[derive(Debug)]
+struct Careful;
+
+impl Sieve for Careful {
+    fn sift(&self, _batch: &StoredBatch) -> Left {
+        Left::Nothing
+    }
+
+    fn sift_behind_unsifted(&self, batch: &StoredBatch) -> Left {
+        if batch.base_offset % 10 == 0 {
+            Left::Whole
+        } else {
+            Left::Nothing
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_file_is_kept_and_passed_over() {
+    let volume = MemoryVolume::new();
+    let store = store_on(&volume, &Arc::new(MemoryIndex::new()));
+    fill(&store).await;
+    let hurt = read_all(&store, 1).await.unwrap().swap_remove(20).bytes;
+    store.close().await.unwrap();
+    let mut found = files(&volume).await;
+    let second = found
+        .iter_mut()
+        .find(|(path, _)| path.as_str().ends_with("-1.log"));
+    let second = second.unwrap();
+    // In a batch of the other log.
+    let at = second.1.windows(hurt.len()).position(|at| at == hurt);
+    second.1[at.unwrap() + 100] ^= 1;
+    let second = second.clone();
+    let volume = tree(&found).await;
+    let store = store_on(&volume, &Arc::new(MemoryIndex::new()));
+    open(&store, 2).await.unwrap();
+    // When it is found, and when it is known.
+    for _ in 0..2 {
+        let rewrite = Rewrite {
+            sieve: Arc::new(Careful),
+            ..every(1, EPOCH, true)
+        };
+        let done = store.rewrite(rewrite).await.unwrap();
+        assert_eq!((done.upto, done.unsifted_upto), (43, Some(26)));
+        let expected: Vec<i64> = (13..26).chain([30, 40, 43]).collect();
+        assert_eq!(offsets(&store, 0).await, expected);
+        assert!(files(&volume).await.contains(&second));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn compaction_needs_room_only_for_what_is_left() {
+    let volume = MemoryVolume::new();
+    let (on, index) = (Arc::new(volume.clone()), Arc::new(MemoryIndex::new()));
+    let config = JournalConfig {
+        segment_bytes: 8 << 20,
+        ..JournalConfig::default()
+    };
+    let store = JournalStore::new(Env::real(), on, index, config);
+    open(&store, 1).await.unwrap();
+    add(&store, 0).await;
+    for end in 0..BATCHES {
+        submit_sized(&store, 0, end, 1, 200_000).await.unwrap();
+    }
+    let measured = volume.clone();
+    let space = io(async move { measured.space().await.unwrap() }).await;
+    volume.set_total(space.total - space.free + (3 << 20));
+    let half = store.rewrite(every(2, EPOCH, false)).await.unwrap();
+    assert_eq!(half.upto, 0);
+    let quarter = store.rewrite(every(4, EPOCH, false)).await.unwrap();
+    assert_eq!(quarter.upto, 42);
+    let expected: Vec<i64> = (0..42).step_by(4).chain([42, 43]).collect();
+    assert_eq!(offsets(&store, 0).await, expected);
+}
+
+/// Leaves nothing, and is not wanted any more once it has seen offset 20.
+#[derive(Debug, Default)]
+struct Withdrawn(AtomicBool);
+
+impl Sieve for Withdrawn {
+    fn sift(&self, batch: &StoredBatch) -> Left {
+        self.0.fetch_or(batch.base_offset == 20, Ordering::SeqCst);
+        Left::Nothing
+    }
+
+    fn stands(&self) -> bool {
+        !self.0.load(Ordering::SeqCst)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sieve_that_is_withdrawn_takes_nothing_more_and_others_go_on() {
+    let store = store_on(&MemoryVolume::new(), &Arc::new(MemoryIndex::new()));
+    fill(&store).await;
+    let one = Rewrite {
+        sieve: Arc::new(Withdrawn::default()),
+        ..every(1, EPOCH, true)
+    };
+    let other = Rewrite {
+        log: log(1),
+        ..every(20, EPOCH, true)
+    };
+    let (one, other) = tokio::join!(store.rewrite(one), store.rewrite(other));
+    assert_eq!((one.unwrap().upto, other.unwrap().upto), (13, 43));
+    assert_eq!(offsets(&store, 0).await, (13..BATCHES).collect::<Vec<_>>());
+    assert_eq!(offsets(&store, 1).await, [0, 20, 40, 43]);
+}
+
+/// Lets the first unlink of a journal file fail.
+#[derive(Debug, Default)]
+struct FirstUnlink(AtomicBool);
+
+impl StepHook for FirstUnlink {
+    fn before(&self, step: &Step) -> BoxFuture<'static, StepOutcome> {
+        let unlink = step.op == StepOp::Remove && step.path.as_str().ends_with(".log");
+        Box::pin(std::future::ready(
+            if unlink && !self.0.swap(true, Ordering::SeqCst) {
+                StepOutcome::Fail(StepFault::ReadOnly)
+            } else {
+                StepOutcome::Proceed
+            },
+        ))
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unlink_that_failed_is_repeated_though_nothing_else_happens() {
+    let (volume, hook) = (MemoryVolume::new(), Arc::new(FirstUnlink::default()));
+    let mount = volume.mount(Arc::clone(&hook) as Arc<dyn StepHook>, None);
+    let store = store_on(&mount, &Arc::new(MemoryIndex::new()));
+    fill(&store).await;
+    let trim = |partition| Op::Trim {
+        log: log(partition),
+        epoch: EPOCH,
+        start: 13,
+    };
+    store.submit(vec![trim(0), trim(1)]).await.unwrap();
+    until("the first file is gone", async || {
+        let files = files(&volume).await;
+        !files
+            .iter()
+            .any(|(path, _)| path.as_str().ends_with("-0.log"))
+    })
+    .await;
+    assert!(hook.0.load(Ordering::SeqCst));
+}
