@@ -32,11 +32,15 @@ const PARTITIONS: u32 = 16;
 const EPOCH: LeaderEpoch = LeaderEpoch(1);
 
 /// Rows beside which the disk's own rates are told.
-const OF_THE_DISK: [u8; 6] = [3, 7, 12, 13, 14, 15];
+const OF_THE_DISK: [u8; 7] = [3, 7, 12, 13, 14, 15, 17];
 /// Bytes of a raw write and of a raw read at a time.
 const RAW: usize = 1 << 20;
 /// Raw writes behind one sync; row 3 has about as much in a round of its own.
 const PER_SYNC: [usize; 2] = [1, 4];
+
+/// Bytes that a raw file reserves at a time, and those of one call that writes: as of the journal.
+const RESERVED: u64 = 8 << 20;
+const CALL: usize = 256 << 10;
 
 /// What the journal did in a run.
 struct Outcome {
@@ -111,14 +115,24 @@ pub(super) fn measure(dir: &Path, runs: usize, quick: bool, results: &mut Result
     Ok(())
 }
 
+/// Appends as fast as a file allows, or it would be no ceiling: into room that is reserved, by
+/// calls of the size that the page cache takes best. MB/s.
 fn append(dir: &Path, batch: usize, per_sync: usize, span: Duration) -> Result<f64> {
     let mut file: File = tempfile::tempfile_in(dir)?;
     let mut bytes = vec![0; batch * per_sync];
     fastrand::Rng::with_seed(1).fill(&mut bytes);
     let begin = wallclock::now();
-    let mut written = 0_usize;
+    let (mut written, mut reserved) = (0_usize, 0_u64);
     loop {
-        file.write_all(&bytes)?;
+        if (written + bytes.len()) as u64 > reserved {
+            let keep_size = rustix::fs::FallocateFlags::KEEP_SIZE;
+            // A file system that can't reserve does not for the journal either.
+            rustix::fs::fallocate(&file, keep_size, reserved, RESERVED).unwrap_or_default();
+            reserved += RESERVED;
+        }
+        for call in bytes.chunks(CALL) {
+            file.write_all(call)?;
+        }
         file.sync_data()?;
         written += bytes.len();
         let passed = wallclock::now().duration_since(begin);

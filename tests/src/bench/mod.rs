@@ -8,6 +8,7 @@
 //! Nothing here passes or fails by a time: it measures and prints.
 
 mod client;
+mod compaction;
 mod disk;
 mod driver;
 mod groups;
@@ -40,7 +41,7 @@ use crate::loadgen;
 use crate::process::repository;
 
 /// Rows of the table that this command can measure.
-const ROWS: &[u8] = &[1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16];
+const ROWS: &[u8] = &[1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17];
 
 /// Options of the benchmark.
 #[derive(Debug, Parser)]
@@ -170,6 +171,9 @@ fn session(args: &Args, subject: Subject, dir: &Path, results: &mut Results) -> 
     if wants(&[16]) {
         groups::measure(args, subject, dir, results)?;
     }
+    if wants(&[17]) && subject.is_main() {
+        compaction::measure(args, subject, dir, results)?;
+    }
     if wants(&[12, 14]) {
         start::measure(args, subject, dir, results)?;
     }
@@ -184,10 +188,11 @@ fn command_line(args: &Args, runs: usize) -> String {
         .map(|subject| subject.get_name().to_owned())
         .collect();
     let quick = if args.quick { " --quick" } else { "" };
+    let cold = if args.cold { " --cold" } else { "" };
     format!(
         "Command: `cargo run --release -p tests --bin bench -- --rows {} --subjects {} --runs \
-         {runs}{quick}`. Cells are medians over {runs} alternating sessions, with least and most \
-         in brackets.\n",
+         {runs}{quick}{cold}`. Cells are medians over {runs} alternating sessions, with least and \
+         most in brackets.\n",
         rows.join(","),
         subjects.join(",")
     )

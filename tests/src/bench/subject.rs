@@ -74,14 +74,21 @@ enum Broker {
 impl Running {
     /// Starts it on no data, below `dir`.
     pub(super) fn start(subject: Subject, dir: &Path) -> Result<Self> {
+        Self::with(subject, dir, &[])
+    }
+
+    /// The same, with some keys of Kafka's set.
+    pub(super) fn with(subject: Subject, dir: &Path, keys: &[(&str, &str)]) -> Result<Self> {
         let (broker, data) = if subject.is_kafka() {
-            let options = OracleOptions {
+            let mut options = OracleOptions {
                 flush_every_append: subject == Subject::KafkaFsync,
                 parent_dir: Some(dir.to_owned()),
                 // What a deleted topic leaves on the disk must not add up over the cases.
                 properties: vec![("log.segment.delete.delay.ms".into(), "500".into())],
                 ..OracleOptions::default()
             };
+            let keys = keys.iter().map(|&(key, value)| (key.into(), value.into()));
+            options.properties.extend(keys);
             (Broker::Kafka(Box::new(KafkaNode::start(&options)?)), None)
         } else {
             let parent = tempfile::Builder::new()
@@ -92,7 +99,7 @@ impl Running {
             } else {
                 "fsync"
             };
-            let options = GatewayOptions {
+            let mut options = GatewayOptions {
                 overrides: vec![
                     format!("flush.policy={policy}"),
                     // As the peer is set up.
@@ -102,6 +109,8 @@ impl Running {
                 binary: Some(gatewayproc::build("release")?),
                 ..GatewayOptions::default()
             };
+            let keys = keys.iter().map(|(key, value)| format!("{key}={value}"));
+            options.overrides.extend(keys);
             let gateway = Gateway::start(&parent.path().join("data"), &options)?;
             (Broker::Gateway(Box::new(gateway)), Some(parent))
         };
