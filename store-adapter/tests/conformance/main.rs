@@ -1,12 +1,11 @@
 //! The store suite over every adapter of this crate: one line for every point of the list in
 //! `docs/store-conformance.md`, one column for every adapter.
 //!
-//! An argument is a part of a point's line: only such points run. `FENCEPOST_CONFORMANCE=full`
-//! runs the sizes of the list, which take minutes and some gigabytes of disk; without it they are
-//! smaller. Points with limits of time come last then, one after the other.
+//! The usual libtest arguments apply. A filter matches a test's name or its label, such as
+//! `12 killed_processes sled:`. Cases that an adapter omits are reported as ignored.
 //!
-//! What failed is named, and can be asked for by `--exact`, as with the harness of other tests: so
-//! scripts/test.sh asks for it once more. Names of other programs' tests are none here.
+//! `FENCEPOST_CONFORMANCE=full` runs the documented sizes, which take minutes and several gigabytes
+//! of disk. Points with time limits then run last, one at a time.
 
 #![allow(
     clippy::unwrap_used,
@@ -29,16 +28,18 @@ mod space;
 mod speed;
 mod stores;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::fs;
 use std::future::Future;
 use std::path::Path;
 use std::pin::Pin;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use parking_lot::Mutex;
+use libtest_mimic::{Arguments, Completion, Failed, FormatSetting, Trial};
+use parking_lot::{Mutex, RwLock};
 use store_adapter::conformance::{Harness, Run, full, points};
 use tokio::runtime::Runtime;
 
@@ -47,19 +48,23 @@ use self::stores::Layout;
 
 /// Tests that take longer say so.
 const SLOW: Duration = Duration::from_secs(3);
-/// Tests that run side by side.
+/// Default for `--test-threads`.
 const SIDE_BY_SIDE: usize = 4;
 /// Tests with limits of time, which count at full size: there each runs by itself, behind all.
 const TIMED: [&str; 3] = ["a_thousand_logs", "opening_time", "speed"];
+/// Name of the test that compares the suite with its documentation.
+const DOCS_TEST: &str = "conformance::documentation";
 
 /// One cell of the table.
 struct Case {
     number: u8,
     name: &'static str,
     adapter: usize,
-    work: Work,
+    /// `None` if the adapter omits this point.
+    work: Option<Work>,
 }
 
+#[derive(Clone, Copy)]
 enum Work {
     Suite(fn() -> Box<dyn Harness>, Run),
     Layout(Layout, OfLayout),
@@ -106,26 +111,26 @@ fn cases() -> Vec<Case> {
     let mut cases = Vec::new();
     // These first: they take longest.
     for (number, name, layouts, run) in of_layouts() {
-        for layout in layouts {
-            let column = adapters::column_of(*layout);
+        for column in 0..ADAPTERS.len() {
+            let mut layouts = layouts.iter().copied();
+            let layout = layouts.find(|layout| adapters::column_of(*layout) == column);
             cases.push(Case {
                 number,
                 name,
                 adapter: column,
-                work: Work::Layout(*layout, run),
+                work: layout.map(|layout| Work::Layout(layout, run)),
             });
         }
     }
     for point in points() {
         for (column, adapter) in ADAPTERS.iter().enumerate() {
-            if adapter.left_out.contains(&point.number) || adapter.cannot.contains(&point.name) {
-                continue;
-            }
+            let omitted =
+                adapter.left_out.contains(&point.number) || adapter.cannot.contains(&point.name);
             cases.push(Case {
                 number: point.number,
                 name: point.name,
                 adapter: column,
-                work: Work::Suite(adapter.harness, point.run),
+                work: (!omitted).then_some(Work::Suite(adapter.harness, point.run)),
             });
         }
     }
@@ -148,92 +153,145 @@ impl Case {
         format!("conformance::{}::{}", self.name, words.join("_"))
     }
 
-    /// Runs on a thread of its own, so that a failure is this case's alone. The runtime is
-    /// everybody's: what a case leaves behind may still use it.
-    fn run(&self, runtime: &Runtime) -> bool {
-        thread::scope(|scope| {
-            let work = || match self.work {
-                Work::Layout(layout, run) => runtime.block_on(run(layout)),
-                Work::Suite(harness, run) => runtime.block_on(async {
+    /// Whether the case has a time limit and must not run concurrently with others.
+    fn is_timed(&self) -> bool {
+        full() && TIMED.contains(&self.name)
+    }
+
+    fn into_trial(self, shared: Arc<Shared>) -> Trial {
+        let omitted = self.work.is_none();
+        Trial::ignorable_test(self.test(), move || self.run(&shared)).with_ignored_flag(omitted)
+    }
+
+    fn run(&self, shared: &Shared) -> Result<Completion, Failed> {
+        // `--ignored` and `--include-ignored` run omitted cases too. They must not count as passed.
+        let Some(work) = self.work else {
+            return Ok(Completion::ignored_with("omitted for this adapter"));
+        };
+        let _exclusive = self.is_timed().then(|| shared.machine.write());
+        let _concurrent = (!self.is_timed()).then(|| shared.machine.read());
+        let began = Instant::now();
+        // A named thread makes the panic message identify the case.
+        let passed = thread::scope(|scope| {
+            let work = || match work {
+                Work::Layout(layout, run) => shared.runtime.block_on(run(layout)),
+                Work::Suite(harness, run) => shared.runtime.block_on(async {
                     let harness = harness();
                     run(&*harness).await;
                 }),
             };
             let thread = thread::Builder::new().name(self.line());
             thread.spawn_scoped(scope, work).unwrap().join().is_ok()
-        })
+        });
+        let took = began.elapsed();
+        if took > SLOW {
+            println!("{}: {:.1} s", self.line(), took.as_secs_f64());
+        }
+        let mut outcomes = shared.outcomes.lock();
+        let row = outcomes.entry((self.number, self.name)).or_default();
+        row.resize(ADAPTERS.len(), None);
+        row[self.adapter] = Some(passed);
+        if passed {
+            Ok(Completion::Completed)
+        } else {
+            Err(format!("thread '{}' panicked; see its message above", self.line()).into())
+        }
     }
 }
 
-/// What came of the cases that were run.
-#[derive(Default)]
-struct Found {
-    outcomes: Outcomes,
-    /// Names of those that failed.
-    failed: Vec<String>,
-}
-
-/// Runs what waits, so many at a time.
-fn run(
-    waiting: &Mutex<VecDeque<Case>>,
-    side_by_side: usize,
-    runtime: &Runtime,
-    found: &Mutex<Found>,
-) {
-    thread::scope(|scope| {
-        for _ in 0..side_by_side {
-            scope.spawn(|| {
-                loop {
-                    let Some(case) = waiting.lock().pop_front() else {
-                        return;
-                    };
-                    let began = Instant::now();
-                    let passed = case.run(runtime);
-                    let took = began.elapsed();
-                    if took > SLOW {
-                        println!("{}: {:.1} s", case.line(), took.as_secs_f64());
-                    }
-                    let mut found = found.lock();
-                    if !passed {
-                        found.failed.push(case.test());
-                    }
-                    let line = (case.number, case.name);
-                    let line = found.outcomes.entry(line).or_default();
-                    line.resize(ADAPTERS.len(), None);
-                    line[case.adapter] = Some(passed);
-                }
-            });
-        }
-    });
+/// State shared by all cases.
+struct Shared {
+    /// Outlives each case, because tasks that a case leaves running may still use it.
+    runtime: Runtime,
+    /// Timed cases hold this lock exclusively; the others share it.
+    machine: RwLock<()>,
+    outcomes: Mutex<Outcomes>,
 }
 
 fn main() -> ExitCode {
     if process::run_child() {
         return ExitCode::SUCCESS;
     }
-    let wanted = Wanted::of(std::env::args().skip(1));
+    let (mut arguments, filters) = parse_arguments();
     let began = Instant::now();
-    let cases = cases().into_iter();
-    let cases: Vec<Case> = cases.filter(|case| wanted.has(case)).collect();
-    let ran = cases.len();
-    let timed = |case: &Case| full() && TIMED.contains(&case.name);
-    let (alone, others): (VecDeque<_>, VecDeque<_>) = cases.into_iter().partition(timed);
-    let runtime = Runtime::new().unwrap();
-    let found: Mutex<Found> = Mutex::default();
-    for (cases, side_by_side) in [(others, SIDE_BY_SIDE), (alone, 1)] {
-        run(&Mutex::new(cases), side_by_side, &runtime, &found);
+    let shared = Arc::new(Shared {
+        runtime: Runtime::new().unwrap(),
+        machine: RwLock::default(),
+        outcomes: Mutex::default(),
+    });
+    let mut cases = cases();
+    cases.sort_by_key(Case::is_timed);
+
+    // libtest-mimic supports one filter and matches names only. Apply the filters here, and pass
+    // it the exact names to skip.
+    let mut tests = vec![(DOCS_TEST.to_owned(), String::new())];
+    tests.extend(cases.iter().map(|case| (case.test(), case.line())));
+    tests.retain(|(name, label)| !is_selected(&arguments, &filters, name, label));
+    arguments.skip = tests.into_iter().map(|(name, _)| name).collect();
+    arguments.exact = true;
+
+    let mut trials = vec![Trial::test(DOCS_TEST, check_documentation)];
+    trials.extend(
+        cases
+            .into_iter()
+            .map(|case| case.into_trial(Arc::clone(&shared))),
+    );
+    let conclusion = libtest_mimic::run(&arguments, trials);
+
+    let outcomes = shared.outcomes.lock();
+    if !outcomes.is_empty() && arguments.format != Some(FormatSetting::Json) {
+        print(&outcomes);
+        print_totals(&outcomes, began.elapsed());
     }
-    let Found { outcomes, failed } = found.into_inner();
-    print(&outcomes);
-    let mut undocumented = undocumented();
-    undocumented.retain(|_| wanted.names.is_empty());
-    for what in &undocumented {
-        println!("docs/store-conformance.md: {what}");
+    ExitCode::from(u8::from(conclusion.has_failed()))
+}
+
+/// Splits the command line into libtest options and any number of filters.
+fn parse_arguments() -> (Arguments, Vec<String>) {
+    const WITH_VALUE: [&str; 6] = [
+        "--color",
+        "--format",
+        "--logfile",
+        "--skip",
+        "--test-threads",
+        "-Z",
+    ];
+    let mut words = std::env::args();
+    let mut options = Vec::from_iter(words.next());
+    let mut filters = Vec::new();
+    while let Some(word) = words.next() {
+        if WITH_VALUE.contains(&word.as_str()) {
+            options.push(word);
+            options.extend(words.next());
+        } else if !word.starts_with('-') {
+            filters.push(word);
+        } else if word != "--no-capture" {
+            // libtest-mimic never captures output and accepts only the spelling `--nocapture`.
+            options.push(word);
+        }
     }
+    let mut arguments = Arguments::from_iter(options);
+    arguments.test_threads = Some(arguments.test_threads.unwrap_or(SIDE_BY_SIDE).max(1));
+    (arguments, filters)
+}
+
+fn is_selected(arguments: &Arguments, filters: &[String], name: &str, label: &str) -> bool {
+    let matches = |filter: &String| {
+        if arguments.exact {
+            name == filter
+        } else {
+            name.contains(filter) || label.contains(filter)
+        }
+    };
+    (filters.is_empty() || filters.iter().any(matches)) && !arguments.skip.iter().any(matches)
+}
+
+fn print_totals(outcomes: &Outcomes, took: Duration) {
     println!(
-        "{ran} tests in {:.1} s{}: {} processes killed, {} brokers stopped, {} power cuts of \
+        "{} tests in {:.1} s{}: {} processes killed, {} brokers stopped, {} power cuts of \
          volumes in memory, {} flips and truncations, {} failed steps",
-        began.elapsed().as_secs_f64(),
+        outcomes.values().flatten().flatten().count(),
+        took.as_secs_f64(),
         if full() { " at full size" } else { "" },
         counts::KILLS.get(),
         counts::STOPS.get(),
@@ -241,55 +299,14 @@ fn main() -> ExitCode {
         counts::FLIPS.get(),
         counts::FAULTS.get(),
     );
-    summary(ran, &failed, undocumented.len())
 }
 
-/// What is told of the failed ones, in the form in which scripts/test.sh looks for it.
-fn summary(ran: usize, failed: &[String], undocumented: usize) -> ExitCode {
-    if !failed.is_empty() {
-        println!("\nfailures:");
-        for name in failed {
-            println!("    {name}");
-        }
-    }
-    let (passed, failed) = (ran - failed.len(), failed.len() + undocumented);
-    let outcome = if failed == 0 { "ok" } else { "FAILED" };
-    println!("\ntest result: {outcome}. {passed} passed; {failed} failed");
-    match failed {
-        0 => ExitCode::SUCCESS,
-        _ => ExitCode::FAILURE,
-    }
-}
-
-/// Which cases are asked for.
-struct Wanted {
-    /// All of them, if there are none.
-    names: Vec<String>,
-    /// Names of tests; else the first is a part of lines.
-    exact: bool,
-}
-
-impl Wanted {
-    fn of(arguments: impl Iterator<Item = String>) -> Self {
-        let (mut names, mut exact, mut is_value) = (Vec::new(), false, false);
-        for argument in arguments {
-            match argument.as_str() {
-                _ if is_value => is_value = false,
-                "--exact" => exact = true,
-                "--test-threads" => is_value = true,
-                flag if flag.starts_with('-') => {}
-                _ => names.push(argument),
-            }
-        }
-        Self { names, exact }
-    }
-
-    fn has(&self, case: &Case) -> bool {
-        if self.exact {
-            return self.names.contains(&case.test());
-        }
-        let wanted = self.names.first();
-        wanted.is_none_or(|wanted| case.line().contains(wanted.as_str()))
+fn check_documentation() -> Result<(), Failed> {
+    let problems = undocumented();
+    if problems.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("docs/store-conformance.md:\n{}", problems.join("\n")).into())
     }
 }
 
