@@ -62,7 +62,7 @@ impl Runtime for TokioRuntime {
         let (ended, wait) = oneshot::channel::<()>();
         let thread = std::thread::Builder::new().name(name.to_owned());
         let started = thread.spawn(move || {
-            block_on(task);
+            pollster::block_on(task);
             drop(ended);
         });
         if let Err(error) = started {
@@ -78,24 +78,6 @@ impl Runtime for TokioRuntime {
 impl Random for TokioRuntime {
     fn next_u64(&self) -> u64 {
         fastrand::u64(..)
-    }
-}
-
-/// Runs `task` on this thread, parking it while the task waits.
-fn block_on(mut task: BoxFuture<'static, ()>) {
-    struct Unpark(std::thread::Thread);
-    impl std::task::Wake for Unpark {
-        fn wake(self: std::sync::Arc<Self>) {
-            self.0.unpark();
-        }
-        fn wake_by_ref(self: &std::sync::Arc<Self>) {
-            self.0.unpark();
-        }
-    }
-    let waker = std::sync::Arc::new(Unpark(std::thread::current())).into();
-    let mut context = std::task::Context::from_waker(&waker);
-    while task.as_mut().poll(&mut context).is_pending() {
-        std::thread::park();
     }
 }
 

@@ -9,7 +9,6 @@
 //! source, exclusive create is atomic, an open after a rename sees the new file, a listing after an
 //! own create or rename in that directory is fresh. Listings otherwise may be stale.
 
-mod block;
 pub mod memory;
 mod overlay;
 pub mod owned;
@@ -26,10 +25,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-pub use block::block_on;
 pub use memory::MemoryVolume;
 pub use overlay::Overlay;
 pub use path::VolumePath;
+/// Blocks the calling thread until the future completes. Use it at startup, in command-line tools
+/// and in tests, never on an async worker.
+pub use pollster::block_on;
 pub use posix::PosixVolume;
 pub use range::FileRange;
 pub use space::{Reserve, SpaceWatch, SyncCounters};
