@@ -7,6 +7,7 @@
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use store_adapter::ids::{BrokerId, OwnerEpoch, ProducerEpoch, ProducerId, ShardId};
 use store_adapter::volume::VolumePath;
+use store_adapter::volume::owned::fnv1a128;
 use uuid::Uuid;
 
 use crate::slot_hash::fnv1a32;
@@ -318,15 +319,6 @@ pub fn offsets_group(name: &str) -> Option<OffsetsName> {
     }
     let group = percent_decode_str(stem).decode_utf8().ok()?;
     (offsets_name(&group, 0) == name).then(|| OffsetsName::Group(group.into_owned()))
-}
-
-/// FNV-1a, 128 bits.
-fn fnv1a128(bytes: &[u8]) -> u128 {
-    bytes
-        .iter()
-        .fold(0x6c62_272e_07bb_0142_62b8_2175_6295_c58d, |hash, byte| {
-            (hash ^ u128::from(*byte)).wrapping_mul(0x0100_0000_0000_0000_0000_013b)
-        })
 }
 
 /// Where copies of damaged files go.

@@ -205,8 +205,9 @@ pub(super) fn condemned(name: &str) -> Option<&str> {
     name.strip_prefix("c-")
 }
 
-/// FNV-1a, 128 bits.
-fn fnv1a128(bytes: &[u8]) -> u128 {
+/// FNV-1a, 128 bits. File names on the volume contain this hash, so it must never change.
+#[doc(hidden)] // Public only for the coordinator crate.
+pub fn fnv1a128(bytes: &[u8]) -> u128 {
     bytes
         .iter()
         .fold(0x6c62_272e_07bb_0142_62b8_2175_6295_c58d, |hash, byte| {

@@ -24,7 +24,7 @@ use crate::fault::{Fault, planted};
 use crate::runtime::Random;
 use crate::volume::{Volume, VolumeError, VolumePath};
 
-pub use area::{Area, PresentOwner};
+pub use area::{Area, PresentOwner, fnv1a128};
 pub use claim::{Claim, Draft};
 
 /// The most bytes of `current.json` that are read.
