@@ -7,7 +7,6 @@
 //! reasons, which name topics and files, only to who may ask for the rest.
 
 use std::fmt;
-use std::hint::black_box;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +17,7 @@ use axum::http::header::{AUTHORIZATION, CACHE_CONTROL, HOST};
 use axum::http::{HeaderValue, uri::Authority};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use subtle::ConstantTimeEq;
 
 use crate::audit::Caller;
 use crate::body::BODY_MAX;
@@ -66,13 +66,11 @@ impl Token {
 
     /// Whether `shown` is it, in a time that depends on the length of `shown` only.
     fn is(&self, shown: &str) -> bool {
-        let token = self.0.as_bytes();
-        let mut differs = token.len() ^ shown.len();
-        for (index, byte) in shown.bytes().enumerate() {
-            let own = token.get(index % token.len()).copied().unwrap_or_default();
-            differs |= usize::from(own ^ byte);
-        }
-        black_box(differs) == 0
+        // `ct_eq` returns early on slices of different lengths, which would reveal the token's
+        // length. Repeat or truncate the token to the length of `shown` first.
+        let resized: Vec<u8> = self.0.bytes().cycle().take(shown.len()).collect();
+        let same_length = self.0.len().ct_eq(&shown.len());
+        (same_length & resized.ct_eq(shown.as_bytes())).into()
     }
 }
 
@@ -178,4 +176,19 @@ fn foreign(request: &Request) -> Option<Problem> {
             "without --admin-token-file only a loopback host may be named, such as 127.0.0.1",
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_exact_token_matches() {
+        let text = "0123456789abcdef";
+        let token = Token::new(text).unwrap();
+        assert!(token.is(text));
+        for wrong in ["", &text[..15], &text.repeat(2), "0123456789abcdeF"] {
+            assert!(!token.is(wrong), "{wrong:?}");
+        }
+    }
 }
