@@ -15,6 +15,8 @@ use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use tempfile::TempDir;
 
 use crate::process::{Port, Process, free_port};
@@ -220,18 +222,11 @@ fn format_storage(class_path: &str, dir: &Path, transaction_version: Option<u8>)
 /// `bits` as a cluster id of Kafka: unpadded URL-safe base64, 22 characters. None begins with `-`,
 /// which the tool takes for an option: such a first digit, `A` takes its place.
 fn cluster_id(bits: u128) -> String {
-    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    let digits = (0..22).map(|i| {
-        // The last digit has only two bits left, which are padded with zeros.
-        let index = if i < 21 {
-            bits >> (128 - 6 * (i + 1)) & 63
-        } else {
-            (bits & 3) << 4
-        };
-        let digit = char::from(ALPHABET[usize::try_from(index).unwrap_or(0)]);
-        if (i, digit) == (0, '-') { 'A' } else { digit }
-    });
-    digits.collect()
+    let mut id = URL_SAFE_NO_PAD.encode(bits.to_be_bytes());
+    if id.starts_with('-') {
+        id.replace_range(..1, "A");
+    }
+    id
 }
 
 fn launch(class_path: &str, dir: &Path, heap_mib: u32, port: u16) -> Result<Process> {

@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use store_adapter::ids::BrokerId;
 use store_adapter::local::{Host, LocalIdentity};
 use store_adapter::runtime::Env;
@@ -272,19 +274,7 @@ fn new_cluster_id(env: &Env) -> String {
 }
 
 fn base64url(bytes: &[u8]) -> String {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for group in bytes.chunks(3) {
-        let joined = group
-            .iter()
-            .chain(std::iter::repeat(&0))
-            .take(3)
-            .fold(0_usize, |bits, byte| bits << 8 | usize::from(*byte));
-        let digits = [18, 12, 6, 0].map(|shift| DIGITS[joined >> shift & 63]);
-        let used = digits.iter().take(group.len() + 1);
-        text.extend(used.map(|digit| char::from(*digit)));
-    }
-    text
+    URL_SAFE_NO_PAD.encode(bytes)
 }
 
 #[cfg(test)]
