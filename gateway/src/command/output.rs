@@ -9,8 +9,9 @@ use std::process::ExitCode;
 use clap::ValueEnum;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 use serde_json::Value;
+use serde_saphyr::DoubleQuoted;
 
 /// How a command prints what it found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
@@ -131,12 +132,7 @@ pub(super) fn render<R: Row>(rows: &[R], format: Format) -> Result<String, Failu
             let ended = lines.map_err(failed)?.into_iter().map(|line| line + "\n");
             Ok(ended.collect())
         }
-        Format::Yaml => {
-            let mut text = String::new();
-            let value = serde_json::to_value(rows).map_err(failed)?;
-            yaml::write(&value, &mut text);
-            Ok(text)
-        }
+        Format::Yaml => yaml(&serde_json::to_value(rows).map_err(failed)?),
         Format::Help => help::<R>(),
     }
 }
@@ -173,16 +169,12 @@ pub(super) fn schema(what: &str, of: &Value) -> String {
 }
 
 /// One document that is no list of rows; as JSON where a table is asked for.
-pub(super) fn document(value: &Value, format: Format) -> String {
+pub(super) fn document(value: &Value, format: Format) -> Result<String, Failure> {
     match format {
-        Format::Help => schema("one document", value),
-        Format::Table | Format::Wide | Format::Json => format!("{value:#}\n"),
-        Format::Jsonl => format!("{value}\n"),
-        Format::Yaml => {
-            let mut text = String::new();
-            yaml::write(value, &mut text);
-            text
-        }
+        Format::Help => Ok(schema("one document", value)),
+        Format::Table | Format::Wide | Format::Json => Ok(format!("{value:#}\n")),
+        Format::Jsonl => Ok(format!("{value}\n")),
+        Format::Yaml => yaml(value),
     }
 }
 
@@ -222,82 +214,25 @@ pub(super) fn or_dash<T: ToString>(value: Option<T>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
-mod yaml {
-    //! What JSON holds, as YAML in block style. Texts are quoted as in JSON, which YAML reads.
+/// Formats `value` as block-style YAML.
+fn yaml(value: &Value) -> Result<String, Failure> {
+    let options = serde_saphyr::ser_options! { compact_list_indent: false };
+    serde_saphyr::to_string_with_options(&QuotedStrings(value), options)
+        .map_err(|error| Failure::Refused(format!("failed to format YAML: {error}")))
+}
 
-    use super::Value;
+/// Double-quotes every string value, so that no YAML reader resolves one to another type.
+struct QuotedStrings<'a>(&'a Value);
 
-    pub(super) fn write(value: &Value, text: &mut String) {
-        if is_leaf(value) {
-            leaf(value, text);
-        } else {
-            block(value, 0, text);
-        }
-    }
-
-    fn is_leaf(value: &Value) -> bool {
-        match value {
-            Value::Array(items) => items.is_empty(),
-            Value::Object(fields) => fields.is_empty(),
-            _ => true,
-        }
-    }
-
-    fn leaf(value: &Value, text: &mut String) {
-        text.push_str(&value.to_string());
-        text.push('\n');
-    }
-
-    fn block(value: &Value, depth: usize, text: &mut String) {
-        // The first line stands behind the dash of the list that it is in.
-        let begin = |text: &mut String| {
-            if text.ends_with('\n') {
-                text.extend(std::iter::repeat_n(' ', depth));
-            }
-        };
-        match value {
-            Value::Array(items) => {
-                for item in items {
-                    begin(text);
-                    text.push_str("- ");
-                    below(item, depth + 2, false, text);
-                }
-            }
+impl Serialize for QuotedStrings<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self.0 {
+            Value::String(text) => DoubleQuoted(text).serialize(serializer),
+            Value::Array(items) => serializer.collect_seq(items.iter().map(Self)),
             Value::Object(fields) => {
-                for (name, field) in fields {
-                    begin(text);
-                    if is_plain(name) {
-                        text.push_str(name);
-                    } else {
-                        text.push_str(&Value::from(name.as_str()).to_string());
-                    }
-                    text.push(':');
-                    below(field, depth + 2, true, text);
-                }
+                serializer.collect_map(fields.iter().map(|(key, value)| (key, Self(value))))
             }
-            _ => leaf(value, text),
-        }
-    }
-
-    /// Whether a name is read as it stands.
-    fn is_plain(name: &str) -> bool {
-        const OTHERS: [&str; 8] = ["true", "false", "null", "yes", "no", "on", "off", "y"];
-        let letters = name.starts_with(|c: char| c.is_ascii_lowercase())
-            && name.chars().all(|c| c.is_ascii_alphanumeric());
-        letters && name.len() > 1 && !OTHERS.contains(&name)
-    }
-
-    fn below(value: &Value, depth: usize, of_a_field: bool, text: &mut String) {
-        if is_leaf(value) {
-            if of_a_field {
-                text.push(' ');
-            }
-            leaf(value, text);
-        } else {
-            if of_a_field {
-                text.push('\n');
-            }
-            block(value, depth, text);
+            other => other.serialize(serializer),
         }
     }
 }
@@ -409,6 +344,22 @@ mod tests {
                         list: list\n  name: text\n  none: may be null\n\
                         table: NAME\nwide: NAME NONE\n";
         assert_eq!(help, expected);
+    }
+
+    #[test]
+    fn yaml_quotes_ambiguous_keys_and_values() {
+        let ambiguous = [
+            "no", "y", "1e3", "null", "~", "0x10", "12:30", "", " a", "a ", "<<",
+        ];
+        let escaped = [("a\nb", r"a\nb"), ("\u{1}\u{7f}\u{85}", r"\x01\x7F\N")];
+        for (text, written) in ambiguous
+            .map(|text| (text, text))
+            .into_iter()
+            .chain(escaped)
+        {
+            let output = yaml(&serde_json::json!({ text: text })).unwrap();
+            assert_eq!(output, format!("\"{written}\": \"{written}\"\n"));
+        }
     }
 
     #[test]

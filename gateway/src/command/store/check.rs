@@ -44,7 +44,7 @@ struct Found {
 impl Outcome {
     fn document(&self, format: Format) -> Result<String, Failure> {
         let shown = serde_json::to_value(self).map_err(|error| failed(&error))?;
-        Ok(document(&shown, format))
+        document(&shown, format)
     }
 }
 
