@@ -135,6 +135,15 @@ mod tests {
         }
     }
 
+    /// The `csv` crate cannot do both: it trims inside quotes too, and a quote after a blank is
+    /// literal text to it.
+    #[test]
+    fn blanks_are_trimmed_outside_quotes_only() {
+        let plan = Plan::parse("\" g \" , \"a\" , 0 , 5\n").unwrap();
+        assert_eq!(plan.of(" g "), [(("a".to_owned(), 0), 5)].into());
+        assert_eq!(line(Some(" g "), "a", 0, 5), "\" g \",a,0,5\n");
+    }
+
     #[test]
     fn groups_have_their_own_lines() {
         let plan = Plan::parse("g1,a,0,5\n\"g,\"\"2\"\"\",\"a\",0,6\n").unwrap();
