@@ -101,6 +101,43 @@ fn fencepost(arguments: &[&str]) -> Command {
     command
 }
 
+#[test]
+fn bash_loads_the_completion_script() {
+    let script = r#"
+        source <("$0" completions bash)
+        complete -p fencepost >/dev/null || exit 1
+        COMP_WORDS=(fencepost group reset) COMP_CWORD=2
+        _fencepost fencepost reset group
+        echo "${COMPREPLY[@]}"
+    "#;
+    let output = Command::new("bash")
+        .args(["-c", script, env!("CARGO_BIN_EXE_fencepost")])
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(output.stdout, b"reset-offsets\n", "{output:?}");
+}
+
+#[test]
+fn completions_ignore_a_closed_pipe() {
+    for shell in ["bash", "elvish", "fish", "powershell", "zsh"] {
+        let (reader, writer) = std::io::pipe().unwrap();
+        drop(reader);
+        let mut command = fencepost(&["completions", shell]);
+        let output = command.stdout(writer).output().unwrap();
+        assert!(output.status.success(), "{shell}: {output:?}");
+        assert!(output.stderr.is_empty(), "{shell}: {output:?}");
+    }
+}
+
+#[test]
+fn completions_reject_an_unknown_shell() {
+    let output = fencepost(&["completions", "csh"]).output().unwrap();
+    assert_eq!(output.status.code(), Some(2));
+    assert!(output.stdout.is_empty());
+    assert!(String::from_utf8_lossy(&output.stderr).contains("bash"));
+}
+
 /// Starts a broker on free ports; its addresses are the one line of its standard output.
 fn start(data: &Path) -> (Process, gateway_addresses::Addresses) {
     let mut command = fencepost(&["--data-dir", data.to_str().unwrap(), "--print-addresses"]);

@@ -7,6 +7,7 @@ use gateway::config::{
     Config, ConfigError, FileForm, Origin, Settings, Unused, read_environment, read_file,
 };
 
+use super::completions::Completions;
 use super::configuration::{CheckConfig, Configuration};
 use super::consume::Consume;
 use super::doctor::Doctor;
@@ -33,6 +34,8 @@ pub(super) enum Command {
     Serve(Serve),
     /// Say whether a configuration can be used, and what each key of it does
     CheckConfig(CheckConfig),
+    /// Print a shell completion script
+    Completions(Completions),
     /// The configuration with its origins, and what its keys mean
     Config(Configuration),
     /// Print the records of a topic

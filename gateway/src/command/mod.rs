@@ -7,6 +7,7 @@ mod arguments;
 mod banner;
 mod bytes;
 mod client;
+mod completions;
 mod configuration;
 mod consume;
 #[cfg(test)]
@@ -47,6 +48,7 @@ pub(crate) fn run() -> ExitCode {
     let arguments = match Arguments::parse().command() {
         Command::Serve(serve) => serve,
         Command::CheckConfig(check) => return output::finish(check.run()),
+        Command::Completions(completions) => return output::finish(Ok(completions.script())),
         Command::Config(config) => return output::finish(config.run()),
         Command::Consume(consume) => return ask(consume.run()),
         Command::Doctor(doctor) => return ask(doctor.run()),
