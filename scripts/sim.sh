@@ -3,4 +3,6 @@
 # (sim.sh soak SECONDS).
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
-exec cargo run --quiet --profile ci -p tests --features planted-faults --bin sim -- "$@"
+# With the test program, so that features are those of every other test build.
+cargo build --quiet --locked --profile soak --workspace --bin sim --test whitebox
+exec "${CARGO_TARGET_DIR:-target}/soak/sim" "$@"

@@ -1,135 +1,112 @@
 #!/usr/bin/env bash
-# Installs what the suites need and runs every test. `quick` leaves out the real clients.
+# Usage:
+#   scripts/test.sh                       the default tier, with all set-up; CI runs this
+#   scripts/test.sh quick                 the same without anything that needs set-up
+#   scripts/test.sh full [STAGE...]       the long stages: all of them, or the named ones
+#   scripts/test.sh all                   the default tier, then every long stage
+#   scripts/test.sh only TARGET [ARG...]  one test program; ARG goes to it, such as a name filter
 #
-# One profile (`ci`) and one set of features build the gateway that is tested and all tests, so each
-# crate compiles once. Everything installed by hand lands below .cache/ ($FENCEPOST_CACHE).
+# STAGE: stores simulation space full-disks power-cuts kafka clients frameworks suites install
+# TARGET: wire system clients whitebox integration amplification conformance recovery unit
+#
+# Builds and clients are cached in $FENCEPOST_CACHE (default: ~/.cache/fencepost).
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
-mode=${1:-all}
-# What every black-box suite runs: built by the first test command below.
-export FENCEPOST_BIN=${FENCEPOST_BIN:-${CARGO_TARGET_DIR:-$PWD/target}/ci/fencepost}
-# Go and Node, where the machine's own were missing or too old.
-export PATH=${FENCEPOST_CACHE:-$PWD/.cache}/clients/tools/bin:$PATH
-# Random inputs are the same in every run: what fails is the fault of a change, not of chance.
-# scripts/soak.sh looks further.
-export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1} MUTATIONS_SEED=${MUTATIONS_SEED:-1}
-# Only a test can plant a fault, in its own thread: the gateway that is tested has none.
-build=(--locked --profile ci --workspace
-    --features tests/planted-faults,tests/clients-c,store-adapter/conformance)
-say() { printf '\n== %s (%ss)\n' "$*" "$SECONDS"; }
 
-# Runs `cargo test` with the arguments before `--`, and gives the test programs those behind it. What
-# fails is asked once more, alone, if it is no more than $most tests: clients have races of their
-# own (kafka-python: what it has subscribed to against its first metadata), and a disk that stalls
-# for seconds can fail a test that is right. What does not come again is told at the end, and is a
-# fault to look for all the same.
-again=()
-run() {
-    local log names arguments=() ended told failed passed
-    log=$(mktemp)
-    while [[ $1 != -- ]]; do arguments+=("$1"); shift; done
-    shift
-    if cargo test "${build[@]}" --color never --no-fail-fast "${arguments[@]}" \
-        -- "$@" 2>&1 | tee "$log"; then
-        rm "$log"
-        return
+full=(stores simulation space full-disks power-cuts kafka clients frameworks suites install)
+
+FENCEPOST_CACHE=$(realpath -m "${FENCEPOST_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/fencepost}")
+CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-$FENCEPOST_CACHE/target}")
+export FENCEPOST_CACHE CARGO_TARGET_DIR
+# Go and Node, if set-up had to install them.
+export PATH=$FENCEPOST_CACHE/clients/tools/bin:$PATH
+
+# shellcheck source=scripts/test/stages.sh
+source scripts/test/stages.sh
+
+usage() {
+    sed -n '2,/^set /s/^# \?//p' scripts/test.sh
+}
+
+# Cargo judges freshness by file times, so it could mistake another checkout's build for this one's.
+# Checkouts therefore take turns, and keep only each other's dependencies.
+claim_build_directory() {
+    mkdir -p "$CARGO_TARGET_DIR"
+    exec 8>"$CARGO_TARGET_DIR/checkout.lock"
+    if ! flock -n 8; then
+        echo "waiting for another test run that uses $CARGO_TARGET_DIR" >&2
+        flock 8
     fi
-    # Of each program that failed, the last list of names before its result.
-    mapfile -t names < <(awk '/^failures:$/ { split("", list); count = 0; inside = 1; next }
-        /^test result: FAILED/ { for (n = 1; n <= count; n++) print list[n] }
-        /^test result:/ { count = 0; inside = 0 }
-        inside && NF == 1 && /^    [a-z0-9_:]+$/ { list[++count] = $1 }' "$log" | sort -u)
-    # A program that ended without its result, or a failure without a name, can't be asked again.
-    ended=$(grep -c 'error: test failed, to rerun' "$log" || true)
-    told=$(grep -c '^test result: FAILED' "$log" || true)
-    failed=$(awk '/^test result: FAILED/ { failed += $6 } END { print failed + 0 }' "$log")
-    (( ended > 0 && ended <= told && failed > 0 )) || return 1
-    (( failed <= ${#names[@]} && ${#names[@]} <= most )) || return 1
-    say "once more: ${names[*]}"
-    cargo test "${build[@]}" --color never "${arguments[@]}" \
-        -- --nocapture --test-threads 1 --exact "${names[@]}" 2>&1 | tee "$log" || return 1
-    passed=$(awk '/^test result: ok/ { passed += $4 } END { print passed + 0 }' "$log")
-    rm "$log"
-    (( passed >= ${#names[@]} )) || return 1
-    again+=("${names[@]}")
-}
-# Some tests of the wire once more, in another setting.
-wire() {
-    most=2 run --test wire -- "$@"
-}
-# Tests with real clients.
-clients() {
-    most=8 run "$@"
-}
-# The test programs without a stage of their own: those that need none of these features.
-other_programs() {
-    cargo metadata --locked --no-deps --format-version 1 | python3 -c '
-import json, sys
-staged = {"planted-faults", "clients", "clients-c"}
-for package in json.load(sys.stdin)["packages"]:
-    for target in package["targets"]:
-        if target["kind"] == ["test"] and staged.isdisjoint(target.get("required-features", [])):
-            print("--test=" + target["name"])'
-}
-
-command -v cargo >/dev/null || { echo "no cargo here: install Rust 1.95 (rustup)" >&2; exit 1; }
-if [[ $mode == all ]]; then
-    say "runtimes of the real clients"
-    scripts/setup-clients.sh
-fi
-
-say "format"
-cargo fmt --all --check
-
-say "lints"
-cargo clippy "${build[@]}" --all-targets -- -D warnings
-# The gateway as it is shipped, without the features of tests.
-cargo check --locked --profile ci -p gateway
-
-say "units, formats, machines, conformance, wire; builds the gateway under test"
-echo "PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED MUTATIONS_SEED=$MUTATIONS_SEED"
-programs=$(other_programs)
-mapfile -t programs <<<"$programs"
-most=2 run --lib --bins "${programs[@]}" --
-cargo test "${build[@]}" --doc
-
-say "the vectors of transactions where the first protocol is finalized"
-FENCEPOST_WIRE_TXN_VERSION=1 wire txn_apis:: transactions::
-
-say "what depends on the store, with layout=kv"
-FENCEPOST_WIRE_STORE='sled:?layout=kv' wire compaction:: retention:: trimming:: idempotence:: kill::
-
-say "what depends on the store, by the rules of the worst one; what outlives the process left out"
-# The list of aborts is of what a read shows, and those of strict: lag.
-FENCEPOST_WIRE_STORE=strict: wire compaction:: retention:: trimming:: idempotence:: order:: \
-    records:: pipeline:: transactions:: --skip kill --skip restart --skip transactions::crashes \
-    --skip the_newest_record_of_every_key --skip r03_r04
-
-if [[ $mode == all ]]; then
-    say "the tables of malformed input, configs of brokers, the vectors of groups, on Apache Kafka"
-    FENCEPOST_WIRE_TARGET=kafka wire --test-threads 4 \
-        frames:: bodies:: records:: errors:: groups:: offsets:: broker_configs::
-    for version in 1 2; do
-        say "the vectors of transactions on Apache Kafka, transaction.version $version"
-        FENCEPOST_WIRE_TARGET=kafka FENCEPOST_WIRE_TXN_VERSION=$version wire --test-threads 4 \
-            txn_apis:: transactions::
+    local stamp=$CARGO_TARGET_DIR/checkout profile
+    [[ -f $stamp && $(<"$stamp") == "$PWD" ]] && return
+    for profile in dev soak release dist; do
+        cargo clean --quiet --locked --workspace --profile "$profile"
     done
+    echo "$PWD" >"$stamp"
+}
+
+passed=0 failed=0 skipped=0 summary=()
+
+# Runs one stage and adds its tests to the totals. A failed stage does not stop the others.
+run_stage() {
+    local name=$1 began=$SECONDS log status ok bad skips
+    log=$(mktemp)
+    printf '\n== %s\n' "$name"
+    set +e
+    (set -e; "stage_$name") 8>&- 2>&1 | tee "$log"
+    status=${PIPESTATUS[0]}
+    set -e
+    read -r ok bad skips < <(awk -f scripts/test/count.awk "$log")
+    rm "$log"
+    # A lint, a build or a crashed test program fails without a failed test.
+    ((status == 0 || bad > 0)) || bad=1
+    passed=$((passed + ok)) failed=$((failed + bad)) skipped=$((skipped + skips))
+    summary+=("$(printf '%-13s %5d s  %s' "$name" $((SECONDS - began)) \
+        "$( ((bad == 0)) && echo ok || echo FAILED) (passed $ok, failed $bad, skipped $skips)")")
+    printf '== %s\n' "${summary[-1]}"
+}
+
+only() {
+    local target=(--test "$1") broker=(--bin fencepost)
+    [[ $1 != unit ]] || target=(--lib --bins) broker=()
+    shift
+    # One command builds both, so that they share their features.
+    ((${#broker[@]} == 0)) || cargo build "${workspace[@]}" "${broker[@]}" "${target[@]}"
+    cargo test "${workspace[@]}" "${target[@]}" -- "$@" 8>&-
+}
+
+case "${1:-default}:$#" in
+    default:0) stages=(setup lint scripts build tests exactly-once) ;;
+    all:1) stages=(setup lint scripts build tests exactly-once "${full[@]}") ;;
+    quick:1) stages=(lint build tests) ;;
+    full:1) stages=(build "${full[@]}") ;;
+    full:*)
+        stages=(build "${@:2}")
+        for stage in "${@:2}"; do
+            [[ " ${full[*]} " == *" $stage "* ]] && continue
+            echo "unknown stage '$stage'; choose from: ${full[*]}" >&2
+            exit 2
+        done
+        ;;
+    only:1) usage >&2; exit 2 ;;
+    only:*) stages=() ;;
+    -h:1 | --help:1) usage; exit ;;
+    *) usage >&2; exit 2 ;;
+esac
+
+command -v cargo >/dev/null || { echo "cargo is missing: install Rust with rustup" >&2; exit 1; }
+claim_build_directory
+if ((${#stages[@]} == 0)); then
+    only "${@:2}"
+    exit
 fi
-
-say "the simulation and its planted faults"
-cargo test "${build[@]}" --test simulation
-
-if [[ $mode == all ]]; then
-    say "real clients under kill -9"
-    clients --test flights -- --nocapture
-
-    say "groups and transactions of real clients, and the commands that manage them"
-    # Most of their time is waiting for sessions, JVMs and restarts.
-    clients --test group_clients --test txn_clients --test groups --test quickstart --test pipes \
-        --test frameworks --test command_clients -- --nocapture --test-threads 4
-
-    say "the test suites of the clients' makers"
-    clients --test suites -- --nocapture --test-threads 5
-fi
-(( ${#again[@]} == 0 )) || say "FAILED ONCE, passed when asked again: ${again[*]}"
-say "all passed"
+for stage in "${stages[@]}"; do
+    before=$failed
+    run_stage "$stage"
+    # Nothing can run without these.
+    [[ $failed == "$before" || ($stage != setup && $stage != build) ]] || break
+done
+printf '\n== summary (%d s)\n' "$SECONDS"
+printf '%s\n' "${summary[@]}"
+echo "$passed passed, $failed failed, $skipped skipped"
+((failed == 0))

@@ -1,5 +1,5 @@
 //! The journals that fuzzing of recovery starts from: committed, and equal to what is written here.
-//! `UPDATE_CORPUS=1 cargo test -p store-adapter --all-features --test recovery corpus` writes them
+//! `UPDATE_CORPUS=1 scripts/test.sh only recovery corpus::` writes them
 //! anew.
 
 use std::collections::BTreeMap;

@@ -111,7 +111,6 @@ fn try_all(
     Ok(())
 }
 
-#[cfg(feature = "planted-faults")]
 fn plant(name: Option<&str>) -> anyhow::Result<()> {
     use store_adapter::fault::{Fault, plant};
 
@@ -120,11 +119,5 @@ fn plant(name: Option<&str>) -> anyhow::Result<()> {
     let fault = Fault::ALL.iter().find(named).copied();
     anyhow::ensure!(fault.is_some(), "one of {:?}", Fault::ALL);
     plant(fault);
-    Ok(())
-}
-
-#[cfg(not(feature = "planted-faults"))]
-fn plant(name: Option<&str>) -> anyhow::Result<()> {
-    anyhow::ensure!(name.is_none(), "faults need the feature planted-faults");
     Ok(())
 }

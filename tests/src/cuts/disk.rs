@@ -2,7 +2,7 @@
 //!
 //! The cut is ext4's own shutdown without a flush of its journal: from then on the file system does
 //! nothing any more, and what it held in memory only is gone with the mount. What had reached the
-//! image stays. Needs root; see [`may_mount`].
+//! image stays. Needs root.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -33,19 +33,6 @@ while (<STDIN>) {
     print defined(ioctl(D, 0x8004587d, $flags)) ? "cut\n" : "failed: $!\n";
 }
 "#;
-
-/// Whether this process may mount file systems. The tests that need it fail where it may not; who
-/// runs them by hand on such a machine leaves them out with `POWER_CUTS=skip`.
-pub fn may_mount() -> Result<bool> {
-    if std::env::var("POWER_CUTS").as_deref() == Ok("skip") {
-        return Ok(false);
-    }
-    ensure!(
-        rustix::process::geteuid().is_root(),
-        "power cuts need root, a loop device, mkfs.ext4 and perl; POWER_CUTS=skip leaves them out"
-    );
-    Ok(true)
-}
 
 /// A disk of 512 MiB, of which memory is taken as it is written. Unmounted and gone when dropped.
 #[derive(Debug)]

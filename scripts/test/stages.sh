@@ -1,0 +1,182 @@
+# shellcheck shell=bash
+# The stages of scripts/test.sh, one function each.
+#
+# A test that is slow, or needs more than cargo, carries `#[ignore = "stage NAME: reason"]`. Plain
+# `cargo test` leaves it out, and `run_marked NAME` runs it.
+
+# Every test build takes the whole workspace, which gives all of them the same features.
+workspace=(--locked --workspace)
+
+run_tests() {
+    cargo test "${workspace[@]}" --color never --no-fail-fast "$@"
+}
+
+# Sets `marked` to the names of the tests of a stage. libtest prints a reason only when it ignores
+# a test, so this asks it for the ignored ones by name.
+find_marked() {
+    local listing ignored
+    listing=$(run_tests --tests -- --list --ignored 2>/dev/null)
+    mapfile -t ignored < <(sed -n 's/: test$//p' <<<"$listing")
+    listing=$(run_tests --tests -- --exact "${ignored[@]}" 2>/dev/null)
+    mapfile -t marked < <(sed -n "s/^test \(.*\) \.\.\. ignored, stage $1: .*/\1/p" <<<"$listing")
+    ((${#marked[@]} > 0)) || { echo "no test is marked for stage $1" >&2; return 1; }
+}
+
+# run_marked STAGE THREADS [CARGO ARGUMENT...]
+run_marked() {
+    local stage=$1 threads=$2
+    shift 2
+    find_marked "$stage"
+    run_tests "${@:---tests}" -- --test-threads "$threads" --ignored --exact "${marked[@]}"
+}
+
+# skip_marked STAGE REASON
+skip_marked() {
+    local name
+    find_marked "$1"
+    for name in "${marked[@]}"; do
+        echo "NOT RUN $name: $2"
+    done
+}
+
+# Real clients and long loads run against the binary that users build.
+use_release_broker() {
+    [[ -z ${FENCEPOST_BIN:-} ]] || return 0
+    cargo build --locked --release -p gateway
+    export FENCEPOST_BIN=$CARGO_TARGET_DIR/release/fencepost
+}
+
+can_mount() {
+    local dir status=0
+    dir=$(mktemp -d)
+    { mount -t tmpfs tmpfs "$dir" && umount "$dir"; } 2>/dev/null || status=1
+    rmdir "$dir"
+    return "$status"
+}
+
+wire() {
+    run_tests --test wire -- --test-threads 4 "$@"
+}
+
+stage_setup() {
+    scripts/setup-clients.sh packages python java flights
+}
+
+stage_lint() {
+    cargo fmt --all --check
+    cargo clippy "${workspace[@]}" --all-targets -- -D warnings
+    # The gateway as users build it, without the features of tests.
+    cargo check --locked -p gateway
+}
+
+stage_scripts() {
+    scripts/test/lint.sh
+}
+
+stage_build() {
+    run_tests --no-run
+}
+
+stage_tests() {
+    run_tests -- --test-threads 4
+}
+
+stage_exactly-once() {
+    run_marked exactly-once 1
+}
+
+# The wire tests that depend on the store or on transaction.version, with the other choices.
+stage_stores() {
+    local status=0
+    FENCEPOST_WIRE_TXN_VERSION=1 wire txn_apis:: transactions:: || status=1
+    FENCEPOST_WIRE_STORE='sled:?layout=kv' wire compaction:: retention:: trimming:: \
+        idempotence:: kill:: || status=1
+    # `strict:` keeps nothing across a restart, and its reads lag.
+    FENCEPOST_WIRE_STORE=strict: wire compaction:: retention:: trimming:: idempotence:: order:: \
+        records:: pipeline:: transactions:: --skip kill --skip restart \
+        --skip transactions::crashes --skip the_newest_record_of_every_key --skip r03_r04 ||
+        status=1
+    return "$status"
+}
+
+stage_simulation() {
+    run_marked simulation "$(nproc)" --profile soak --test whitebox
+}
+
+stage_space() {
+    use_release_broker
+    run_marked space 1
+}
+
+stage_full-disks() {
+    can_mount || { skip_marked full-disks "needs root to mount a tmpfs"; return; }
+    run_marked full-disks 2
+}
+
+stage_power-cuts() {
+    if [[ ${POWER_CUTS:-} == skip ]]; then
+        skip_marked power-cuts "POWER_CUTS=skip"
+    elif can_mount && [[ -w /dev/loop-control ]]; then
+        scripts/setup-clients.sh power-cuts
+        use_release_broker
+        run_marked power-cuts 2
+    else
+        skip_marked power-cuts "needs root and a loop device"
+    fi
+}
+
+# Apache Kafka's tools against Fencepost, and the wire tests against Apache Kafka.
+stage_kafka() {
+    local status=0 version
+    scripts/setup-clients.sh packages java
+    run_marked kafka 2 || status=1
+    FENCEPOST_WIRE_TXN_VERSION=1 wire --ignored txn_apis:: || status=1
+    export FENCEPOST_WIRE_TARGET=kafka
+    wire frames:: bodies:: records:: errors:: groups:: offsets:: broker_configs:: \
+        r15_the_leader_is_named || status=1
+    for version in 1 2; do
+        FENCEPOST_WIRE_TXN_VERSION=$version wire --include-ignored txn_apis:: transactions:: ||
+            status=1
+    done
+    return "$status"
+}
+
+stage_clients() {
+    scripts/setup-clients.sh packages toolchains python node java go flights suites-rust
+    use_release_broker
+    # These mostly wait for sessions, JVMs and restarts.
+    run_marked clients 4
+}
+
+stage_frameworks() {
+    scripts/setup-clients.sh packages java flights
+    use_release_broker
+    run_marked frameworks 2
+}
+
+stage_suites() {
+    scripts/setup-clients.sh packages toolchains platformatic java go librdkafka suites-python \
+        suites-rust
+    use_release_broker
+    run_marked suites 5
+}
+
+# Installs in each documented way, then commits and reads a transaction with each binary.
+stage_install() {
+    local archive binary
+    scratch=$(mktemp -d)
+    trap 'rm -rf "$scratch"' EXIT
+    archive=$(scripts/release.sh "$scratch")
+    mkdir "$scratch/archive"
+    tar -xzf "$archive" -C "$scratch/archive" --strip-components 1
+    (cd "$scratch/archive" && ls LICENSE lib/systemd/system/fencepost.service \
+        share/bash-completion/completions/fencepost share/zsh/site-functions/_fencepost \
+        share/fish/vendor_completions.d/fencepost.fish)
+    cargo install --locked --path gateway --root "$scratch/path"
+    # This one installs the last commit, not the working tree.
+    cargo install --locked --git "file://$PWD" gateway --root "$scratch/git"
+    for binary in "$scratch"/{archive,path,git}/bin/fencepost; do
+        FENCEPOST_BIN=$binary run_tests --test system -- install::
+    done
+    cargo package "${workspace[@]}" --allow-dirty
+}

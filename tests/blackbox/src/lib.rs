@@ -1,0 +1,49 @@
+//! Test kit that drives the built `fencepost` binary from outside. It depends on no product crate,
+//! so a change to the product never recompiles it.
+
+use std::io::Write as _;
+
+use anyhow::Context as _;
+
+pub mod differential;
+pub mod flights;
+pub mod gatewayproc;
+pub mod groups;
+pub mod http;
+pub mod loadgen;
+pub mod oracle;
+pub mod pipes;
+pub mod process;
+pub mod raw;
+pub mod suites;
+pub mod txn_tools;
+pub mod wallclock;
+
+/// Prints a line even if the test passes; the test runner captures `println!`.
+pub fn tell(line: &str) {
+    // One write, so that lines of concurrent tests do not mix.
+    let line = format!("{line}\n");
+    drop(std::io::stderr().write_all(line.as_bytes()));
+}
+
+/// Reports that the current test cannot run; the caller then returns. libtest has no way to skip at
+/// run time, so `scripts/test.sh` counts these lines as skipped instead of passed.
+pub fn skip(reason: &str) {
+    let thread = std::thread::current();
+    let test = thread.name().unwrap_or("unnamed");
+    tell(&format!("SKIPPED {test}: {reason}"));
+}
+
+/// The number in an environment variable, or `default` if it is not set.
+pub fn env_number(variable: &str, default: u64) -> anyhow::Result<u64> {
+    let Ok(text) = std::env::var(variable) else {
+        return Ok(default);
+    };
+    text.parse()
+        .with_context(|| format!("{variable} must be a number, not {text:?}"))
+}
+
+/// The seed that decides when brokers and clients are killed.
+pub fn kill_seed() -> anyhow::Result<u64> {
+    env_number("FENCEPOST_FLIGHTS_SEED", 1)
+}

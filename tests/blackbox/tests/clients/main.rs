@@ -1,0 +1,12 @@
+//! Real Kafka clients and frameworks against the built broker. Every test belongs to a stage of
+//! `scripts/test.sh`, which installs the clients.
+
+mod command_clients;
+mod flights;
+mod frameworks;
+mod group_clients;
+mod groups;
+mod pipes;
+mod quickstart;
+mod suites;
+mod txn_clients;

@@ -1,0 +1,66 @@
+//! Exactly once with real clients: what a read_committed consumer finds behind a pipeline is what
+//! went in, whoever was killed meanwhile.
+//!
+//! A longer
+//! run: `FENCEPOST_PIPES_RECORDS` (of 336,776 flights), `FENCEPOST_PIPES_KILLS` (of the broker;
+//! clients are killed twice as often), `FENCEPOST_PIPES_BATCH` (most records of a transaction).
+//! `FENCEPOST_FLIGHTS_SEED` and `FENCEPOST_FLIGHTS_BROKER` are as in the suite `flights`.
+
+use anyhow::bail;
+use blackbox::flights::broker::Kind;
+use blackbox::pipes::Client;
+use blackbox::pipes::scenario::{Scenario, run};
+use blackbox::{env_number, kill_seed};
+
+fn pass(version: u8) -> anyhow::Result<()> {
+    let kind = Kind::from_env()?;
+    let kills = match kind {
+        Kind::Fencepost => usize::try_from(env_number("FENCEPOST_PIPES_KILLS", 6)?)?,
+        Kind::Kafka => 1,
+    };
+    let scenario = Scenario {
+        clients: &Client::ALL,
+        records: usize::try_from(env_number("FENCEPOST_PIPES_RECORDS", 20_000)?)?,
+        broker_kills: kills,
+        client_kills: 2 * kills,
+        version,
+        seed: kill_seed()?,
+    };
+    play(kind, scenario)
+}
+
+fn play(kind: Kind, scenario: Scenario) -> anyhow::Result<()> {
+    let dir = tempfile::Builder::new().prefix("pipes-").tempdir()?;
+    println!("{scenario:?}");
+    match run(kind, scenario, dir.path()) {
+        Ok(report) => println!("{report:?}"),
+        Err(error) => bail!("{scenario:?}, files in {}: {error:#}", dir.keep().display()),
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "stage clients: needs real clients"]
+fn all_clients_at_once_with_version_2() -> anyhow::Result<()> {
+    pass(2)
+}
+
+#[test]
+#[ignore = "stage clients: needs real clients"]
+fn all_clients_at_once_with_version_1() -> anyhow::Result<()> {
+    pass(1)
+}
+
+#[test]
+#[ignore = "stage exactly-once: needs librdkafka and a JVM"]
+fn librdkafka_and_java_through_a_kill() -> anyhow::Result<()> {
+    let scenario = Scenario {
+        clients: &[Client::Librdkafka, Client::Java],
+        records: 10_000,
+        broker_kills: 2,
+        client_kills: 1,
+        version: 2,
+        seed: kill_seed()?,
+    };
+    play(Kind::from_env()?, scenario)
+}

@@ -1,0 +1,58 @@
+//! The test suites of the clients' makers against a gateway, each with the settings that it wants.
+//!
+//! What has to
+//! pass, and what is left out and why, is listed in `tests/blackbox/src/suites`.
+
+use blackbox::suites::{
+    Suite, franz_go, kafka_python, kafka_tools, librdkafka, platformatic, quixstreams, rust_rdkafka,
+};
+
+#[expect(clippy::print_stdout, reason = "for who reads the log")]
+fn check(suite: Suite) -> anyhow::Result<()> {
+    let outcome = suite.check()?;
+    let (client, passed) = (suite.client, outcome.passed.len());
+    println!("{client} {}: {passed} passed", suite.version);
+    Ok(())
+}
+
+#[test]
+#[ignore = "stage suites: needs real clients"]
+fn kafka_tools() -> anyhow::Result<()> {
+    check(kafka_tools::SUITE)
+}
+
+#[test]
+#[ignore = "stage suites: needs real clients"]
+fn platformatic() -> anyhow::Result<()> {
+    check(platformatic::SUITE)
+}
+
+#[test]
+#[ignore = "stage suites: needs real clients"]
+fn librdkafka() -> anyhow::Result<()> {
+    check(librdkafka::SUITE)
+}
+
+#[test]
+#[ignore = "stage suites: needs real clients"]
+fn rust_rdkafka() -> anyhow::Result<()> {
+    check(rust_rdkafka::SUITE)
+}
+
+#[test]
+#[ignore = "stage suites: needs real clients"]
+fn franz_go() -> anyhow::Result<()> {
+    check(franz_go::SUITE)
+}
+
+#[test]
+#[ignore = "stage suites: needs real clients"]
+fn kafka_python() -> anyhow::Result<()> {
+    check(kafka_python::SUITE)
+}
+
+#[test]
+#[ignore = "stage suites: needs real clients"]
+fn quixstreams() -> anyhow::Result<()> {
+    check(quixstreams::SUITE)
+}

@@ -1,0 +1,9 @@
+//! The built command, its packaging and the repository itself, tested from outside.
+
+mod command;
+mod differential;
+mod house;
+mod image;
+mod kit_on_kafka;
+mod space;
+mod tidy;

@@ -1,0 +1,285 @@
+//! `fencepost produce`.
+
+use std::io::Write;
+
+use blackbox::raw::ops;
+use serde_json::{Value, json};
+
+use super::{command, ended, fencepost, interrupt, run, start};
+use crate::kit::{Target, end_of};
+
+async fn produce(target: &Target, args: &[&str], input: &str) -> super::Said {
+    run(command(target, "produce", args), input).await
+}
+
+async fn read(target: &Target, args: &[&str]) -> String {
+    fencepost(target, "consume", args).await.ok()
+}
+
+#[tokio::test]
+async fn lines_become_records_with_sequence_numbers() {
+    let target = Target::shared();
+    target.with_topic("cli-lines", 1).await;
+    let rows = produce(
+        &target,
+        &["cli-lines", "--format", "json"],
+        "a\n\nb\r\nlast",
+    )
+    .await;
+    let expected = json!([{
+        "topic": "cli-lines", "partition": 0, "records": 4, "firstOffset": 0, "lastOffset": 3
+    }]);
+    assert_eq!(Value::from(rows.rows()), expected);
+    let printed = read(&target, &["cli-lines", "-e", "-D", "|"]).await;
+    assert_eq!(printed, "a||b\r|last|");
+    let sequences = read(&target, &["cli-lines", "-e", "-f", "%E %q %x\\n"]).await;
+    assert_eq!(sequences, "0 0 none\n0 1 none\n0 2 none\n0 3 none\n");
+    let quiet = produce(&target, &["cli-lines", "-q", "-c", "1"], "x\ny\n").await;
+    assert_eq!(quiet.ok(), "");
+    let args = [
+        "cli-lines",
+        "-K",
+        "::",
+        "-k",
+        "fixed",
+        "-Z",
+        "-H",
+        "h=v",
+        "-H",
+        "n",
+        "-q",
+    ];
+    produce(&target, &args, "k::v\nno key\n::\nw::a::b")
+        .await
+        .ok();
+    let format = "%o %k(%K) %s(%S) %h\\n";
+    let printed = read(&target, &["cli-lines", "-e", "-o", "4", "-Z", "-f", format]).await;
+    let expected = "4 NULL(-1) x(1) \n5 k(1) v(1) h=v,n=NULL\n6 fixed(5) no key(6) h=v,n=NULL\n\
+                    7 NULL(-1) NULL(-1) h=v,n=NULL\n8 w(1) a::b(4) h=v,n=NULL\n";
+    assert_eq!(printed, expected);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), "of a file\n").unwrap();
+    let args = ["cli-lines", "-l", file.path().to_str().unwrap(), "-q"];
+    produce(&target, &args, "").await.ok();
+    assert_eq!(
+        read(&target, &["cli-lines", "-e", "-o", "-1"]).await,
+        "of a file\n"
+    );
+}
+
+/// Of five partitions: 479470107, 1173551340 and 1357151166 are the hashes without their signs.
+#[tokio::test]
+async fn records_of_a_key_go_where_kafkas_producer_puts_them() {
+    let target = Target::shared();
+    target.with_topic("cli-keys", 5).await;
+    produce(
+        &target,
+        &["cli-keys", "-K", ":", "-q"],
+        "abc:1\n21:2\nfoobar:3\n",
+    )
+    .await
+    .ok();
+    let printed = read(&target, &["cli-keys", "-e", "-f", "%k %p\\n"]).await;
+    let mut printed: Vec<&str> = printed.lines().collect();
+    printed.sort_unstable();
+    assert_eq!(printed, ["21 0", "abc 2", "foobar 1"]);
+    let to = produce(
+        &target,
+        &["cli-keys", "-p", "3", "-K", ":", "-q"],
+        "abc:9\n",
+    )
+    .await;
+    to.ok();
+    assert_eq!(read(&target, &["cli-keys", "-p", "3", "-e"]).await, "9\n");
+    let complaint = produce(&target, &["cli-keys", "-p", "5"], "x\n")
+        .await
+        .failed(1);
+    assert!(complaint.contains("it has 0 to 4"), "{complaint}");
+}
+
+#[tokio::test]
+async fn a_topic_that_is_not_there_is_made_as_for_any_producer() {
+    let target = Target::shared();
+    produce(&target, &["cli-auto", "-q"], "x\n").await.ok();
+    assert_eq!(read(&target, &["cli-auto", "-e"]).await, "x\n");
+    let complaint = produce(&target, &["no/slash"], "x\n").await.failed(1);
+    assert!(complaint.contains("(17)"), "{complaint}");
+}
+
+#[tokio::test]
+async fn batches_that_a_topic_does_not_take_are_halved_and_single_records_refused() {
+    let target = Target::shared();
+    let configs = [("max.message.bytes", "1000")];
+    let mut client = target.with_configs("cli-small", 1, &configs).await;
+    let line = format!("{}\n", "z".repeat(99));
+    produce(&target, &["cli-small", "-q"], &line.repeat(100))
+        .await
+        .ok();
+    assert_eq!(read(&target, &["cli-small", "-e"]).await, line.repeat(100));
+    let input = format!("good\n{}\nnever\n", "z".repeat(2_000));
+    let said = produce(&target, &["cli-small"], &input).await;
+    assert_eq!(said.code, Some(1));
+    let complaint = &said.err;
+    assert!(complaint.contains("(10)") && complaint.contains("record 2 was not written"));
+    assert!(
+        complaint.contains("1 records are acknowledged"),
+        "{complaint}"
+    );
+    assert!(
+        said.out.contains("cli-small  0          1 "),
+        "{}",
+        said.out
+    );
+    assert_eq!(end_of(&mut client, "cli-small").await, 101);
+}
+
+#[tokio::test]
+async fn a_large_input_arrives_whole_and_in_order() {
+    let target = Target::shared();
+    target.with_topic("cli-large", 1).await;
+    let input: Vec<String> = (0..60_000).map(|n| format!("{n:0>100}\n")).collect();
+    let input = input.concat();
+    produce(&target, &["cli-large", "-q"], &input).await.ok();
+    assert_eq!(read(&target, &["cli-large", "-e"]).await, input);
+}
+
+#[tokio::test]
+async fn a_transaction_is_committed_at_the_end_or_aborted() {
+    let target = Target::shared();
+    let configs = [("max.message.bytes", "1000")];
+    let mut client = target.with_configs("cli-whole", 2, &configs).await;
+    let args = ["cli-whole", "--txn", "cli-whole", "-K", ":", "-q"];
+    produce(&target, &args, "a:1\nb:2\nc:3\nd:4\n").await.ok();
+    let printed = read(&target, &["cli-whole", "-e"]).await;
+    let mut printed: Vec<&str> = printed.lines().collect();
+    printed.sort_unstable();
+    assert_eq!(printed, ["1", "2", "3", "4"]);
+    let fate = read(&target, &["cli-whole", "-e", "--txn", "-f", "%x\\n"]).await;
+    assert!(fate.lines().all(|line| line == "committed"), "{fate}");
+
+    let input = format!("a:5\na:{}\n", "z".repeat(2_000));
+    let complaint = produce(&target, &args, &input).await.failed(1);
+    assert!(
+        complaint.contains("(10)") && complaint.contains("is aborted"),
+        "{complaint}"
+    );
+    assert_eq!(read(&target, &["cli-whole", "-e"]).await.lines().count(), 4);
+
+    let mut child = start(
+        &target,
+        "produce",
+        &["cli-whole", "-p", "0", "--txn", "cli-whole"],
+    );
+    let before = ops::list_offsets(&mut client, "cli-whole", 1, ops::LATEST)
+        .await
+        .unwrap()[0];
+    child
+        .stdin
+        .as_mut()
+        .unwrap()
+        .write_all(b"interrupted\n")
+        .unwrap();
+    await_end(&mut client, "cli-whole", before + 1).await;
+    interrupt(&child);
+    let stdin = child.stdin.take();
+    let complaint = ended(child).await.failed(1);
+    drop(stdin);
+    assert!(complaint.contains("is aborted"), "{complaint}");
+    assert_eq!(read(&target, &["cli-whole", "-e"]).await.lines().count(), 4);
+
+    let nothing = produce(&target, &["cli-whole", "--txn", "cli-none", "-q"], "").await;
+    assert_eq!(nothing.ok(), "");
+}
+
+/// Awaits that partition 0 has records up to `end`.
+async fn await_end(client: &mut blackbox::raw::RawClient, topic: &str, end: i64) {
+    let mut pace = tokio::time::interval(std::time::Duration::from_millis(20));
+    for _ in 0..1_500 {
+        pace.tick().await;
+        if end_of(client, topic).await >= end {
+            return;
+        }
+    }
+    panic!("{topic} does not reach {end}");
+}
+
+#[tokio::test]
+async fn what_was_read_before_an_interrupt_is_written() {
+    let target = Target::shared();
+    let mut client = target.with_topic("cli-typed", 1).await;
+    let mut child = start(&target, "produce", &["cli-typed"]);
+    let mut stdin = child.stdin.take().unwrap();
+    stdin.write_all(b"one\ntwo\nhalf a li").unwrap();
+    await_end(&mut client, "cli-typed", 2).await;
+    interrupt(&child);
+    let said = ended(child).await.ok();
+    drop(stdin);
+    assert!(said.contains("cli-typed  0          2 "), "{said}");
+    assert_eq!(read(&target, &["cli-typed", "-e"]).await, "one\ntwo\n");
+}
+
+#[tokio::test]
+async fn a_transaction_outlives_the_broker() {
+    let target = Target::start(&[]);
+    let mut client = target.with_topic("cli-outlives", 1).await;
+    let args = [
+        "cli-outlives",
+        "--txn",
+        "cli-outlives",
+        "--timeout",
+        "60000",
+        "-q",
+    ];
+    let mut child = start(&target, "produce", &args);
+    let mut stdin = child.stdin.take().unwrap();
+    stdin.write_all(b"one\n").unwrap();
+    await_end(&mut client, "cli-outlives", 1).await;
+    target.kill_and_restart();
+    stdin.write_all(b"two\n").unwrap();
+    drop(stdin);
+    ended(child).await.ok();
+    let printed = read(&target, &["cli-outlives", "-e"]).await;
+    assert_eq!(printed, "one\ntwo\n");
+}
+
+#[tokio::test]
+async fn a_broker_that_dies_makes_it_fail_and_one_that_comes_back_does_not() {
+    let target = Target::start(&[]);
+    let mut client = target.with_topic("cli-killed", 1).await;
+    let args = ["cli-killed", "--timeout", "60000", "-q"];
+    let mut child = start(&target, "produce", &args);
+    let mut stdin = child.stdin.take().unwrap();
+    stdin.write_all(b"one\n").unwrap();
+    await_end(&mut client, "cli-killed", 1).await;
+    target.kill_and_restart();
+    stdin.write_all(b"two\n").unwrap();
+    drop(stdin);
+    ended(child).await.ok();
+    assert_eq!(read(&target, &["cli-killed", "-e"]).await, "one\ntwo\n");
+
+    let mut child = start(&target, "produce", &["cli-killed", "--timeout", "20000"]);
+    let mut stdin = child.stdin.take().unwrap();
+    stdin.write_all(b"three\n").unwrap();
+    let mut client = target.connect().await;
+    await_end(&mut client, "cli-killed", 3).await;
+    target.process(|process| process.kill().unwrap());
+    stdin.write_all(b"four\n").unwrap();
+    drop(stdin);
+    let said = ended(child).await;
+    assert_eq!(said.code, Some(3), "{}", said.err);
+    // The first was written; whether that was heard in time, too, is left open.
+    let says = |record: &str, acknowledged: &str| {
+        said.err.contains(record) && said.err.contains(acknowledged)
+    };
+    assert!(
+        says(
+            "record 2 may have been written",
+            "1 records are acknowledged"
+        ) || says(
+            "record 1 may have been written",
+            "0 records are acknowledged"
+        ),
+        "{}",
+        said.err
+    );
+}

@@ -1,0 +1,11 @@
+//! Tests that link the product crates: services in this process, the simulation, generated docs.
+
+mod admin_http;
+mod compaction;
+mod delays;
+mod docs;
+mod power_cuts;
+mod repair;
+mod simulation;
+mod store_command;
+mod transactions;
