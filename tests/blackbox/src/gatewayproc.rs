@@ -2,6 +2,7 @@
 //! the same data.
 
 use std::fs::File;
+use std::io::{Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{ChildStdout, Command, ExitStatus, Stdio};
 use std::time::Duration;
@@ -122,6 +123,22 @@ impl Gateway {
             }
         }
         sum.with_context(|| format!("no {name} in /metrics"))
+    }
+
+    /// Runs a client command of the binary under test against this gateway, outside the checkout,
+    /// and returns its output. `arguments` are split at blanks.
+    pub fn command(&self, arguments: &str, input: &str) -> Result<String> {
+        let mut stdin = tempfile::tempfile()?;
+        stdin.write_all(input.as_bytes())?;
+        stdin.rewind()?;
+        let output = Command::new(binary()?)
+            .args(arguments.split_whitespace())
+            .args(["-b", &self.address(), "--timeout", "60000"])
+            .current_dir(&self.data_dir)
+            .stdin(stdin)
+            .output()?;
+        ensure!(output.status.success(), "{arguments}: {output:?}");
+        Ok(String::from_utf8(output.stdout)?)
     }
 
     /// The process.

@@ -5,6 +5,8 @@ mod compaction;
 mod delays;
 mod docs;
 mod power_cuts;
+#[rustfmt::skip]
+mod released_api;
 mod repair;
 mod simulation;
 mod store_command;

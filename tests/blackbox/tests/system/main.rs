@@ -5,5 +5,6 @@ mod differential;
 mod house;
 mod image;
 mod kit_on_kafka;
+mod released_data;
 mod space;
 mod tidy;

@@ -1,0 +1,101 @@
+//! Data directories that released versions wrote open whole. `tests/fixtures/write.py` has their
+//! contents.
+
+use std::process::Command;
+use std::time::Duration;
+
+use blackbox::gatewayproc::{Gateway, GatewayOptions};
+use blackbox::http;
+use blackbox::process::repository;
+use blackbox::raw::{RawClient, fetch, group, txn};
+use blackbox::wallclock::poll_until;
+use tempfile::TempDir;
+
+/// Starts the current binary on an unpacked archive.
+fn open(archive: &str, store: &str) -> (Gateway, TempDir) {
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("data");
+    std::fs::create_dir(&data).unwrap();
+    let mut tar = Command::new("tar");
+    tar.arg("-xzf");
+    tar.arg(repository().join("tests/fixtures").join(archive));
+    assert!(tar.current_dir(&data).status().unwrap().success());
+    // The archives age, and nothing in them may expire.
+    let keys = [
+        "offsets.retention.minutes",
+        "transaction.abort.timed.out.transaction.cleanup.interval.ms",
+    ];
+    let options = GatewayOptions {
+        overrides: keys.map(|key| format!("{key}={}", i32::MAX)).into(),
+        args: vec!["--store".to_owned(), store.to_owned()],
+        ..GatewayOptions::default()
+    };
+    (Gateway::start(&data, &options).unwrap(), dir)
+}
+
+fn read(gateway: &Gateway, arguments: &str) -> String {
+    let arguments = format!(r"consume {arguments} -e -f %o:%k=%s,");
+    gateway.command(&arguments, "").unwrap()
+}
+
+async fn opens_whole(archive: &str, store: &str) {
+    let (mut gateway, _dir) = open(archive, store);
+    assert_eq!(read(&gateway, "orders -p 0"), "0:a=plain,1:b=committed,");
+    assert_eq!(
+        read(&gateway, "orders -p 0 --isolation read_uncommitted"),
+        "0:a=plain,1:b=committed,3:c=aborted,5:d=open,6:e=later,"
+    );
+    let lz4 = format!("0:z={},", "z".repeat(200));
+    assert_eq!(read(&gateway, "orders -p 1"), lz4);
+    assert_eq!(read(&gateway, "prices"), "1:milk=2,2:tea=3,3:rice=4,");
+    let configs = gateway.command("topic configs prices", "").unwrap();
+    let mut policy = configs.lines().filter(|row| row.contains("cleanup.policy"));
+    assert!(policy.any(|row| row.contains(" compact ")), "{configs}");
+    let mut client = RawClient::connect(&gateway.address()).await.unwrap();
+    let offsets = group::committed(&mut client, "billing", "orders", 2).await;
+    assert_eq!(offsets.unwrap(), [2, 1]);
+
+    // The open transaction continues: a retry is deduplicated, and the commit applies its offset.
+    let fetched = fetch::fetch(&mut client, "orders", &[(0, 5)], 0, 1 << 20).await;
+    let batches = fetch::batches(&fetched.unwrap()[0].records).unwrap();
+    let mut batch = batches[0].bytes.to_vec();
+    let id = i64::from_be_bytes(batch[43..51].try_into().unwrap());
+    let epoch = i16::from_be_bytes(batch[51..53].try_into().unwrap());
+    batch[..8].fill(0);
+    let retry = txn::produce_request("open", "orders", 0, batch.into());
+    let response = client.call(&retry, 11).await.unwrap();
+    let retried = &response.responses[0].partition_responses[0];
+    assert_eq!((retried.error_code, retried.base_offset), (0, 5));
+    let commit = txn::end_request("open", (id, epoch), true);
+    assert_eq!(client.call(&commit, 3).await.unwrap().error_code, 0);
+    let complete = || {
+        let response = http::get(&gateway.admin_address(), "/api/v1/transactions/open");
+        response.unwrap().json()["state"] == "CompleteCommit"
+    };
+    let (patience, pace) = (Duration::from_mins(1), Duration::from_millis(20));
+    assert!(poll_until(patience, pace, complete));
+
+    gateway
+        .command("produce orders -p 0 -k f", "new\n")
+        .unwrap();
+    gateway.process().kill().unwrap();
+    gateway.restart().unwrap();
+    assert_eq!(
+        read(&gateway, "orders -p 0"),
+        "0:a=plain,1:b=committed,5:d=open,6:e=later,8:f=new,"
+    );
+    let mut client = RawClient::connect(&gateway.address()).await.unwrap();
+    let offsets = group::committed(&mut client, "billing", "orders", 2).await;
+    assert_eq!(offsets.unwrap(), [5, 1]);
+    assert_eq!(gateway.counter("fencepost_damaged_files").unwrap(), 0);
+}
+
+#[tokio::test]
+async fn the_journal_of_5ce46b4() {
+    opens_whole("5ce46b4/journal.tar.gz", "sled:").await;
+}
+
+#[tokio::test]
+async fn layout_kv_of_5ce46b4() {
+    opens_whole("5ce46b4/kv.tar.gz", "sled:?layout=kv").await;
+}
