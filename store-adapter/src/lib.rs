@@ -1,37 +1,29 @@
 //! The seams below the coordinator and the gateway: where bytes go and where time comes from.
 //!
-//! - [`volume`]: the shared directory tree, and the only code that opens its files.
-//! - [`store`]: the log store trait; adapters beside it. [`offline`]: what their shards hold while
-//!   no broker has them.
-//! - [`runtime`]: clock, randomness, tasks and threads.
-//! - [`local`]: this host and process, and the cluster id that a data directory remembers.
-//! - [`batch`]: the checked view of a v2 record batch; [`blob`] finds it in a request,
-//!   [`records`] walks what is in it, [`compression`] unpacks it, [`rebuild`] leaves records out,
-//!   [`control`] writes and reads markers.
+//! | folder | holds |
+//! |---|---|
+//! | `record` | the v2 record batch: [`batch`], [`records`], [`compression`], [`control`] |
+//! | [`store`] | the log store trait, and [`offline`] access to a stopped store |
+//! | `backends` | the stores: [`journal`], `kv`, [`memory`], [`strict`] |
+//! | [`volume`] | the shared directory tree, and the only code that opens its files |
+//! | [`runtime`] | clock, randomness, tasks and threads; [`local`] identifies the host |
+//! | `conformance` | the tests that every store passes |
 //!
-//! A store knows bytes and offsets; it has never heard of transactions or groups.
+//! A store knows bytes and offsets. It knows nothing of transactions or groups.
 
-pub mod batch;
-pub mod blob;
-pub mod compression;
+mod backends;
 #[cfg(any(test, feature = "conformance"))]
 pub mod conformance;
-pub mod control;
 pub mod fault;
-pub mod guard;
 pub mod ids;
-pub mod journal;
-#[cfg(feature = "sled")]
-pub mod kv;
-pub mod local;
-pub mod memory;
-pub mod offline;
-pub mod rebuild;
-pub mod records;
-mod registry;
+mod record;
 pub mod runtime;
-#[cfg(test)]
-mod samples;
 pub mod store;
-pub mod strict;
 pub mod volume;
+
+#[cfg(feature = "sled")]
+pub use backends::kv;
+pub use backends::{guard, journal, memory, strict};
+pub use record::{batch, blob, compression, control, rebuild, records};
+pub use runtime::local;
+pub use store::offline;

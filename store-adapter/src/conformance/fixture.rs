@@ -6,8 +6,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 use uuid::Uuid;
 
 use super::Harness;
-use crate::batch::{Batch, HEADER_LEN};
 use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
+use crate::record::batch::{Batch, HEADER_LEN};
 use crate::store::{Append, Bounds, Commit, LogStore, Op, StoreError, StoredBatch};
 
 /// A batch of `records` records in `bytes` bytes, all of it.

@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::Harness;
 use super::fixture::{EPOCH, World, append, batch_of, first};
-use crate::batch::{Batch, BatchHeader, HEADER_LEN};
 use crate::ids::LeaderEpoch;
+use crate::record::batch::{Batch, BatchHeader, HEADER_LEN};
 use crate::store::{
     Bounds, Durability, Left, Passed, Piece, Rewrite, Rewritten, Sieve, StoreError, StoredBatch,
     Wanted,

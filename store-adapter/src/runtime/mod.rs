@@ -5,6 +5,7 @@
 //! await [`crate::volume::Volume`] futures. The real volume blocks the thread that polls it, so in
 //! production an io task has an OS thread of its own; in simulation both are tasks of one executor.
 
+pub mod local;
 mod pace;
 mod tokio;
 mod told;

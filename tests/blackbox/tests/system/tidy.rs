@@ -181,8 +181,8 @@ fn things_appear_only_where_they_may() {
             &[
                 "store-adapter/src/volume/posix",
                 "store-adapter/src/volume/range",
-                "store-adapter/src/local.rs",
-                "store-adapter/src/journal/sled_index",
+                "store-adapter/src/runtime/local.rs",
+                "store-adapter/src/backends/journal/sled_index",
                 "gateway/src/config",
                 // What a person names on the command line.
                 "gateway/src/command/",
@@ -203,15 +203,15 @@ fn things_appear_only_where_they_may() {
             ],
             &[
                 "store-adapter/src/runtime/tokio.rs",
-                "store-adapter/src/journal/sled_index",
+                "store-adapter/src/backends/journal/sled_index",
             ],
         ),
         (
             "sled",
             &["sled::"],
             &[
-                "store-adapter/src/journal/sled_index",
-                "store-adapter/src/kv/db",
+                "store-adapter/src/backends/journal/sled_index",
+                "store-adapter/src/backends/kv/db",
             ],
         ),
         (

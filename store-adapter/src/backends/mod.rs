@@ -1,0 +1,9 @@
+//! The implementations of [`crate::store::LogStore`], one module each. A new store belongs here,
+//! and must pass the conformance suite. `guard` contains panics of the engines below them.
+
+pub mod guard;
+pub mod journal;
+#[cfg(feature = "sled")]
+pub mod kv;
+pub mod memory;
+pub mod strict;
