@@ -12,24 +12,17 @@
 //! to it later, with its next start.
 
 mod audit;
-mod block_file;
 mod boot;
 mod controller;
 mod damage;
 mod error;
 mod features;
-mod fence_files;
 mod files;
-mod group_files;
 mod inspect;
 mod node;
-mod partition_files;
 mod placement;
-mod queue_files;
 mod registration;
-mod topic_files;
 mod topic_name;
-mod txn_files;
 mod view;
 
 #[cfg(test)]
@@ -46,17 +39,17 @@ use tokio::sync::{mpsc, oneshot, watch};
 use uuid::Uuid;
 
 pub use audit::{Audit, AuditError, audit};
-pub use block_file::VolumeBlockFile;
 pub use damage::{Damage, DamageLog};
 pub use error::{NodeError, StartError, TopicError};
 pub use features::{BrokerConfigs, Configs, FinalizedFeatures, Levels};
-pub use fence_files::VolumeFenceFiles;
-pub use group_files::VolumeGroupFiles;
+pub use files::block::VolumeBlockFile;
+pub use files::fences::VolumeFenceFiles;
+pub use files::groups::VolumeGroupFiles;
+pub use files::partitions::{PartitionContent, PartitionFile};
+pub use files::queues::VolumeQueueFiles;
+pub use files::txns::VolumeSlotFiles;
 pub use inspect::{Found, QUEUE_SHOWN_MAX, QueuedMarkers, SharedFiles};
-pub use partition_files::{PartitionContent, PartitionFile};
-pub use queue_files::VolumeQueueFiles;
 pub use topic_name::{NameError, validate as validate_topic_name};
-pub use txn_files::VolumeSlotFiles;
 pub use view::{Assignment, ClusterView, Ownership, Topic, TopicIndex};
 
 use crate::volume::format::Listener;

@@ -16,7 +16,7 @@ use super::controller::Controller;
 use super::error::{NodeError, TopicError};
 use super::features::{Configs, Levels};
 use super::files::Files;
-use super::partition_files::{PartitionContent, PartitionFile, PartitionStore};
+use super::files::partitions::{PartitionContent, PartitionFile, PartitionStore};
 use super::registration::Heartbeat;
 use super::view::{ClusterView, Topic};
 use super::{NewTopic, NodeStatus};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use store_adapter::runtime::BoxFuture;
 use store_adapter::volume::owned::{Claim, OwnedError};
 
-use super::files::Files;
+use super::Files;
 use crate::service::producer_ids::{BlockFile, BlockFileError};
 use crate::volume::format::IdBlockFile;
 use crate::volume::layout::Place;
@@ -13,8 +13,8 @@ use crate::volume::layout::Place;
 /// The producer-id blocks that this broker has reserved. Its futures are awaited in io tasks only.
 #[derive(Debug, Clone)]
 pub struct VolumeBlockFile {
-    pub(super) files: Files,
-    pub(super) claim: Arc<Claim>,
+    pub(in crate::service::cluster) files: Files,
+    pub(in crate::service::cluster) claim: Arc<Claim>,
 }
 
 impl VolumeBlockFile {

@@ -8,7 +8,7 @@ use store_adapter::ids::OwnerEpoch;
 use store_adapter::runtime::BoxFuture;
 use store_adapter::volume::owned::{Area, Claim, OwnedError, OwnedFiles, PresentOwner};
 
-use super::files::Files;
+use super::Files;
 use crate::service::txns::{SlotFileError, SlotFiles};
 use crate::slot_hash::fnv1a32;
 use crate::volume::format::{SlotText, TXN_SLOTS, TxnSlotFile};
@@ -25,7 +25,7 @@ pub struct VolumeSlotFiles {
 }
 
 impl VolumeSlotFiles {
-    pub(super) fn new(files: Files, owned: OwnedFiles, instance: u64) -> Self {
+    pub(in crate::service::cluster) fn new(files: Files, owned: OwnedFiles, instance: u64) -> Self {
         Self {
             files,
             owned,
@@ -35,7 +35,7 @@ impl VolumeSlotFiles {
     }
 
     /// The claim of a slot, if this broker has taken it over.
-    pub(super) fn claim_of(&self, slot: u32) -> Option<Arc<Claim>> {
+    pub(in crate::service::cluster) fn claim_of(&self, slot: u32) -> Option<Arc<Claim>> {
         self.claims.lock().get(&slot).cloned()
     }
 

@@ -11,9 +11,9 @@ use store_adapter::volume::owned::{Area, Claim, OwnedError, OwnedFiles, PresentO
 use store_adapter::volume::{VolumeError, VolumePath};
 use uuid::Uuid;
 
-use super::error::NodeError;
-use super::files::Files;
-use super::view::ClusterView;
+use super::Files;
+use crate::service::cluster::error::NodeError;
+use crate::service::cluster::view::ClusterView;
 use crate::volume::format::{Format, Manifest, ProducerSnapshot, TxnIndexSnapshot};
 use crate::volume::layout::{self, Place};
 
@@ -42,7 +42,7 @@ pub enum PartitionFile {
 
 /// Reads and writes the files of the partitions that this broker leads.
 #[derive(Debug)]
-pub(super) struct PartitionStore {
+pub(in crate::service::cluster) struct PartitionStore {
     owned: OwnedFiles,
     broker: BrokerId,
     instance: u64,
@@ -61,7 +61,11 @@ struct Led {
 }
 
 impl PartitionStore {
-    pub(super) fn new(owned: OwnedFiles, broker: BrokerId, instance: u64) -> Self {
+    pub(in crate::service::cluster) fn new(
+        owned: OwnedFiles,
+        broker: BrokerId,
+        instance: u64,
+    ) -> Self {
         Self {
             owned,
             broker,
@@ -114,7 +118,7 @@ impl PartitionStore {
     }
 
     /// Reads the three files of a partition.
-    pub(super) async fn read(
+    pub(in crate::service::cluster) async fn read(
         &mut self,
         files: &Files,
         view: &ClusterView,
@@ -146,7 +150,7 @@ impl PartitionStore {
     }
 
     /// Writes one file of a partition; durable when it returns.
-    pub(super) async fn write(
+    pub(in crate::service::cluster) async fn write(
         &mut self,
         files: &Files,
         view: &ClusterView,

@@ -7,10 +7,10 @@ use store_adapter::volume::owned::{Claim, OwnedError};
 use store_adapter::volume::{VolumeError, VolumePath};
 use uuid::Uuid;
 
-use super::TOPIC_PARTITIONS_MAX;
-use super::files::Files;
-use super::topic_name;
-use super::view::{Topic, TopicIndex};
+use super::Files;
+use crate::service::cluster::TOPIC_PARTITIONS_MAX;
+use crate::service::cluster::topic_name;
+use crate::service::cluster::view::{Topic, TopicIndex};
 use crate::volume::format::{
     self, AssignmentFile, Extra, Format, TopicConfigFile, TopicIdFile, TopicTombstone,
 };
@@ -21,7 +21,7 @@ const TOMBSTONE_KEPT_MS: i64 = 7 * 24 * 60 * 60 * 1000;
 
 /// What the files of a name say.
 #[derive(Debug)]
-pub(super) enum Found {
+pub(in crate::service::cluster) enum Found {
     /// There is no such topic.
     Absent,
     /// It was deleted, and its directory says so.
@@ -34,13 +34,13 @@ pub(super) enum Found {
 
 /// What is known already when a name's files are read.
 #[derive(Debug)]
-pub(super) struct Known<'a> {
+pub(in crate::service::cluster) struct Known<'a> {
     /// Topics and tombstones.
-    pub(super) topics: &'a TopicIndex,
+    pub(in crate::service::cluster) topics: &'a TopicIndex,
     /// Whether every tombstone of the volume is among them.
-    pub(super) every_tombstone: bool,
+    pub(in crate::service::cluster) every_tombstone: bool,
     /// The assignment before.
-    pub(super) assignment: Option<&'a AssignmentFile>,
+    pub(in crate::service::cluster) assignment: Option<&'a AssignmentFile>,
 }
 
 impl Known<'_> {
@@ -53,23 +53,26 @@ impl Known<'_> {
 
 /// Reads and writes topics, as the controller.
 #[derive(Debug)]
-pub(super) struct TopicFiles {
+pub(in crate::service::cluster) struct TopicFiles {
     files: Files,
     claim: Claim,
 }
 
 impl TopicFiles {
-    pub(super) fn new(files: Files, claim: Claim) -> Self {
+    pub(in crate::service::cluster) fn new(files: Files, claim: Claim) -> Self {
         Self { files, claim }
     }
 
     /// Reads another file of the controller's area; `None` if it was never written.
-    pub(super) async fn read<T: Format>(&self, path: &VolumePath) -> Result<Option<T>, OwnedError> {
+    pub(in crate::service::cluster) async fn read<T: Format>(
+        &self,
+        path: &VolumePath,
+    ) -> Result<Option<T>, OwnedError> {
         self.files.read(&self.claim, path).await
     }
 
     /// Replaces another file of the controller's area.
-    pub(super) async fn replace<T: Format>(
+    pub(in crate::service::cluster) async fn replace<T: Format>(
         &self,
         path: &VolumePath,
         value: &T,
@@ -79,7 +82,10 @@ impl TopicFiles {
 
     /// The ids that are proven to be gone. Proofs whose time is over are removed, and still hold
     /// for this process: it finishes what is decided, and aborts what is overdue, behind this.
-    pub(super) async fn tombstones(&self, now_ms: i64) -> Result<BTreeSet<Uuid>, OwnedError> {
+    pub(in crate::service::cluster) async fn tombstones(
+        &self,
+        now_ms: i64,
+    ) -> Result<BTreeSet<Uuid>, OwnedError> {
         let dir = layout::deleted_dir();
         let names = self.files.fresh_list(&dir).await;
         let mut deleted = BTreeSet::new();
@@ -117,7 +123,7 @@ impl TopicFiles {
     }
 
     /// Names below the root that may be topics.
-    pub(super) async fn names(&self) -> Result<Vec<String>, OwnedError> {
+    pub(in crate::service::cluster) async fn names(&self) -> Result<Vec<String>, OwnedError> {
         let names = self.files.fresh_list(&VolumePath::root()).await;
         let names = names.map_err(OwnedError::NotApplied)?;
         let dirs = names.into_iter().filter(|entry| entry.is_dir);
@@ -130,7 +136,11 @@ impl TopicFiles {
     /// Reads a name's files, and finishes a deletion that a crash cut short. A creation that was
     /// cut short before its commit leaves configs without an identity: they mean nothing, and the
     /// next topic of that name replaces them.
-    pub(super) async fn load(&self, name: &str, known: &Known<'_>) -> Result<Found, OwnedError> {
+    pub(in crate::service::cluster) async fn load(
+        &self,
+        name: &str,
+        known: &Known<'_>,
+    ) -> Result<Found, OwnedError> {
         let path = Place::TopicId(name.to_owned()).path();
         let file: TopicIdFile = match self.files.read(&self.claim, &path).await {
             Ok(Some(file)) => file,
@@ -212,7 +222,10 @@ impl TopicFiles {
     }
 
     /// Makes a topic: its configs, then its identity, which commits it.
-    pub(super) async fn create(&self, topic: &Topic) -> Result<(), OwnedError> {
+    pub(in crate::service::cluster) async fn create(
+        &self,
+        topic: &Topic,
+    ) -> Result<(), OwnedError> {
         let name = topic.name.to_string();
         let made = self
             .files
@@ -236,7 +249,7 @@ impl TopicFiles {
     }
 
     /// Replaces the configs of a topic, which commits them.
-    pub(super) async fn replace_configs(
+    pub(in crate::service::cluster) async fn replace_configs(
         &self,
         name: &str,
         configs: &BTreeMap<String, String>,
@@ -247,7 +260,7 @@ impl TopicFiles {
     }
 
     /// Replaces the shards of a topic's partitions in its identity, which commits them.
-    pub(super) async fn replace_shards(
+    pub(in crate::service::cluster) async fn replace_shards(
         &self,
         name: &str,
         shards: &[ShardId],
@@ -263,7 +276,7 @@ impl TopicFiles {
     }
 
     /// Makes the proof that a topic is gone: the commit of its deletion.
-    pub(super) async fn commit_deletion(
+    pub(in crate::service::cluster) async fn commit_deletion(
         &self,
         topic: &Topic,
         now_ms: i64,
@@ -279,19 +292,25 @@ impl TopicFiles {
     }
 
     /// Leaves a tombstone in the place of a topic's identity.
-    pub(super) async fn bury(&self, name: &str, id: Uuid) -> Result<(), OwnedError> {
+    pub(in crate::service::cluster) async fn bury(
+        &self,
+        name: &str,
+        id: Uuid,
+    ) -> Result<(), OwnedError> {
         let path = Place::TopicId(name.to_owned()).path();
         let tombstone = TopicIdFile::tombstone(id);
         self.files.replace(&self.claim, &path, &tombstone).await
     }
 
     /// Whether the controller's area is still ours.
-    pub(super) async fn check(&self) -> Result<(), OwnedError> {
+    pub(in crate::service::cluster) async fn check(&self) -> Result<(), OwnedError> {
         self.claim.check().await
     }
 
     /// The assignment as anybody finds it; `None` where there is none that can be understood.
-    pub(super) async fn read_assignment(&self) -> Result<Option<AssignmentFile>, VolumeError> {
+    pub(in crate::service::cluster) async fn read_assignment(
+        &self,
+    ) -> Result<Option<AssignmentFile>, VolumeError> {
         let path = Place::Assignment.path();
         let read = self.files.volume.read(&path, AssignmentFile::LEN_MAX);
         let bytes = match read.await {
@@ -311,7 +330,10 @@ impl TopicFiles {
     }
 
     /// Replaces the assignment.
-    pub(super) async fn write_assignment(&self, file: &AssignmentFile) -> Result<(), OwnedError> {
+    pub(in crate::service::cluster) async fn write_assignment(
+        &self,
+        file: &AssignmentFile,
+    ) -> Result<(), OwnedError> {
         let path = Place::Assignment.path();
         self.files.replace(&self.claim, &path, file).await
     }

@@ -12,9 +12,9 @@ use store_adapter::volume::sum::with_sum;
 use store_adapter::volume::{DirEntry, VolumeError, VolumePath};
 use tokio::sync::watch;
 
-use super::files::Files;
-use super::txn_files::VolumeSlotFiles;
-use super::view::ClusterView;
+use super::Files;
+use super::txns::VolumeSlotFiles;
+use crate::service::cluster::view::ClusterView;
 use crate::service::marker_queue::{
     QueueFileError, QueueFiles, QueueName, Received, Standing, Stray,
 };
@@ -49,7 +49,7 @@ enum Found {
 }
 
 impl VolumeQueueFiles {
-    pub(super) fn new(
+    pub(in crate::service::cluster) fn new(
         files: Files,
         slots: Arc<VolumeSlotFiles>,
         view: watch::Receiver<Arc<ClusterView>>,

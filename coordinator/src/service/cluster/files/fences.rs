@@ -11,8 +11,8 @@ use store_adapter::volume::owned::{Claim, OwnedError};
 use store_adapter::volume::{VolumeError, VolumePath};
 use tokio::sync::watch;
 
-use super::files::Files;
-use super::view::ClusterView;
+use super::Files;
+use crate::service::cluster::view::ClusterView;
 use crate::service::fences::{FenceFileError, FenceFiles};
 use crate::volume::format::{self, FencesFile, Format};
 use crate::volume::layout::{self, Place};
@@ -28,7 +28,7 @@ pub struct VolumeFenceFiles {
 }
 
 impl VolumeFenceFiles {
-    pub(super) fn new(
+    pub(in crate::service::cluster) fn new(
         files: Files,
         claim: Arc<Claim>,
         view: watch::Receiver<Arc<ClusterView>>,

@@ -9,7 +9,7 @@ use store_adapter::runtime::BoxFuture;
 use store_adapter::volume::VolumePath;
 use store_adapter::volume::owned::{Area, Claim, OwnedError, OwnedFiles, PresentOwner};
 
-use super::files::Files;
+use super::Files;
 use crate::service::groups::{FoundGroup, GroupFileError, GroupFiles};
 use crate::volume::format::GroupOffsetsFile;
 use crate::volume::layout::{self, OffsetsName};
@@ -25,7 +25,7 @@ pub struct VolumeGroupFiles {
 }
 
 impl VolumeGroupFiles {
-    pub(super) fn new(files: Files, owned: OwnedFiles, instance: u64) -> Self {
+    pub(in crate::service::cluster) fn new(files: Files, owned: OwnedFiles, instance: u64) -> Self {
         Self {
             files,
             owned,

@@ -1,4 +1,13 @@
-//! Typed reads and replaces of owned files, and fresh listings.
+//! The files that a node keeps on the volume, one module for each kind. [`Files`] is what they
+//! share: it reads and replaces a file, and quarantines and reports a corrupt one.
+
+pub(super) mod block;
+pub(super) mod fences;
+pub(super) mod groups;
+pub(super) mod partitions;
+pub(super) mod queues;
+pub(super) mod topics;
+pub(super) mod txns;
 
 use std::sync::Arc;
 
