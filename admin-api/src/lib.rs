@@ -8,12 +8,12 @@
 mod access;
 mod audit;
 mod body;
+mod console;
 mod explain;
 mod health;
 mod jobs;
 mod listener;
 mod model;
-mod page;
 mod problem;
 mod query;
 mod remedy;
@@ -95,7 +95,7 @@ pub fn router(parts: Parts) -> Router {
         answering: Arc::new(Semaphore::new(access::ANSWERING_MAX)),
     };
     routes::router()
-        .route("/", get(page::page))
+        .route("/", get(console::page::page))
         .route("/problems/{kind}", get(problem::kind))
         .route("/livez", get(health::livez))
         .route("/readyz", get(health::readyz))

@@ -123,7 +123,7 @@ async fn no_id_gets_into_the_markup_of_the_page() {
         );
     }
     for id in hostile {
-        let shown = format!(">{}</a>", crate::page::Escaped(id));
+        let shown = format!(">{}</a>", crate::console::page::Escaped(id));
         assert!(html.contains(&shown), "{id:?}");
     }
 }
