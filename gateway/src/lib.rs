@@ -1,30 +1,35 @@
-//! Kafka wire protocol in front of a log store: sockets, tower stack, wire, handlers, partitions.
+//! The Kafka wire protocol in front of a log store.
+//!
+//! Each module imports only from those below it in this table; a test enforces that.
+//!
+//! | module | holds |
+//! |---|---|
+//! | `app` | the whole process: startup, shutdown, the admin port |
+//! | `net` | listeners, connections, frames |
+//! | [`stack`] | the order of the layers |
+//! | [`layers`] | tower layers: what applies to every request |
+//! | [`handlers`] | one handler for each Kafka API |
+//! | [`broker`] | the state and services that handlers use |
+//! | [`partition`] | one partition: append, read, retention, compaction |
+//! | [`metrics`] | what the process counts |
+//! | [`config`] | broker and topic configuration |
+//! | `protocol` | requests, responses and their encoding |
 
-mod admin;
-pub mod admitted;
-pub mod answer_budget;
-pub mod api;
-pub mod boot;
+mod app;
 pub mod broker;
 pub mod config;
-pub mod connection;
-pub mod error_code;
-pub mod features;
-pub mod fetch_session;
-pub mod frame;
-pub mod gateway;
 pub mod handlers;
 pub mod layers;
 pub mod metrics;
-pub mod order;
+mod net;
 pub mod partition;
-pub mod request_budget;
-pub mod server;
+mod protocol;
 pub mod stack;
-mod starting;
-pub mod topic_config;
-pub mod turns;
-pub mod txns;
-pub mod wire;
 
-pub use crate::gateway::{Addresses, Gateway, StartError};
+pub use app::gateway::{Addresses, Gateway, StartError};
+pub use app::{boot, gateway};
+pub use broker::{fetch_session, txns};
+pub use config::topic_config;
+pub use handlers::error_code;
+pub use net::{connection, frame, order, server};
+pub use protocol::{admitted, answer_budget, api, features, request_budget, turns, wire};

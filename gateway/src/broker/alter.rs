@@ -6,9 +6,9 @@ use coordinator::service::cluster::{BrokerConfigs, Configs, Levels};
 use uuid::Uuid;
 
 use super::{Broker, BrokerConfig, TopicError};
-use crate::features::{Features, transaction_version};
+use crate::config::topic_config::{self, Applied};
 use crate::partition::validate::TopicRules;
-use crate::topic_config::{self, Applied};
+use crate::protocol::features::{Features, transaction_version};
 
 /// What topics have that set nothing of their own.
 #[derive(Debug, Default)]

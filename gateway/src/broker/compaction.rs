@@ -1,31 +1,18 @@
 //! Looks at the partitions of compacted topics now and then, and compacts those that need it.
 
 use std::collections::BTreeMap;
-use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use store_adapter::ids::{LogId, ShardId};
 use store_adapter::runtime::BoxFuture;
 
 use super::Broker;
+pub use crate::config::CleanerConfig;
 use crate::partition::{Compacted, CompactionPass, Partition, TrimError, compact_together};
 
 /// Looks between two files that are closed for the sake of compaction: every file costs a handle
 /// and a place in memory.
 const SEAL_EVERY: u32 = 4;
-
-/// `log.cleaner.*`.
-#[derive(Debug, Clone, Copy)]
-pub struct CleanerConfig {
-    /// `log.cleaner.enable`.
-    pub enable: bool,
-    /// `log.cleaner.backoff.ms`.
-    pub backoff: std::time::Duration,
-    /// `log.cleaner.dedupe.buffer.size`.
-    pub dedupe_bytes: usize,
-    /// `log.cleaner.io.max.bytes.per.second`; `None` is no limit.
-    pub bytes_per_second: Option<NonZeroU64>,
-}
 
 impl Broker {
     /// Looks every `log.cleaner.backoff.ms`. One partition after the other, on a thread of its own:

@@ -13,9 +13,9 @@ use store_adapter::store::StoreError;
 use uuid::Uuid;
 
 use super::{Broker, CatalogueTopic, NoTopic, TopicError};
+use crate::config::topic_config::{self, Applied};
 use crate::partition::validate::TopicRules;
 use crate::partition::{AppendError, Lane, Partition, Reopening};
-use crate::topic_config::{self, Applied};
 
 /// What comes of stored configs that do not apply.
 pub(super) const KEPT: &str = "a stored config of the topic is not in force: none of its records \

@@ -1,10 +1,12 @@
-//! The broker: what handlers work on. Cut at the decoded request: [`Broker::call`] is the whole
-//! gateway without sockets, and the simulation drives exactly this.
+//! The state and services that handlers use: hosted topics, fetch sessions, transaction markers,
+//! and the background tasks for retention, compaction and repair. Work that spans partitions or
+//! outlives a request belongs here.
 
 mod alter;
 mod catalogue;
 mod compaction;
 mod error;
+pub mod fetch_session;
 mod hosted;
 mod measure;
 mod node;
@@ -13,14 +15,15 @@ mod placement;
 mod repair;
 mod retention;
 mod stopping;
+pub mod txns;
 
 use std::future::Future;
 use std::sync::Arc;
 
 use coordinator::service::fences::Fences;
-use coordinator::service::groups::{GroupConfig, Groups, Offsets};
+use coordinator::service::groups::{Groups, Offsets};
 use coordinator::service::producer_ids::ProducerIds;
-use coordinator::service::txns::{TxnConfig, Txns};
+use coordinator::service::txns::Txns;
 use kafka_protocol::protocol::StrBytes;
 use parking_lot::{Mutex, RwLock};
 use store_adapter::ids::BrokerId;
@@ -32,7 +35,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use catalogue::{Catalogue, CatalogueTopic};
 pub use compaction::CleanerConfig;
-pub use error::{NoTopic, TopicError};
+pub use error::NoTopic;
 pub use hosted::{HostedTopic, NewTopic};
 pub use node::{NodeCatalogue, NodeSnapshots};
 pub use peers::{Coordinators, NoPeers, Peers};
@@ -40,62 +43,14 @@ pub use repair::{Condition, report_opened};
 
 use self::alter::TopicDefaults;
 use self::hosted::Hosted;
-use crate::answer_budget::AnswerBudget;
-use crate::api::{ApiRequest, ApiResponse, RequestContext, Staged};
-use crate::fetch_session::FetchSessions;
+use crate::broker::fetch_session::FetchSessions;
+pub use crate::config::BrokerConfig;
 use crate::metrics::{Compactions, ProduceClassified, StoreRefusals};
 use crate::partition::{
     Lane, Partition, PartitionDeps, SnapshotFiles, SnapshotPace, UNPACKING_MAX,
 };
-
-/// What of the configuration the broker's services use.
-#[derive(Debug, Clone)]
-pub struct BrokerConfig {
-    /// `num.partitions`.
-    pub num_partitions: u32,
-    /// `virtual.replicas`, at least 1.
-    pub virtual_replicas: u16,
-    /// `auto.create.topics.enable`.
-    pub auto_create_topics: bool,
-    /// `delete.topic.enable`.
-    pub delete_topics: bool,
-    /// `fetch.max.bytes`.
-    pub fetch_max_bytes: usize,
-    /// `queued.max.response.bytes`.
-    pub queued_response_bytes: usize,
-    /// `max.incremental.fetch.session.cache.slots`.
-    pub fetch_session_slots: usize,
-    /// `producer.id.expiration.ms`.
-    pub producer_id_expiration_ms: i64,
-    /// `producer.id.expiration.check.interval.ms`.
-    pub producer_id_check_interval: std::time::Duration,
-    /// `log.initial.task.delay.ms`: when retention is looked for first.
-    pub retention_initial_delay: std::time::Duration,
-    /// `log.retention.check.interval.ms`.
-    pub retention_check_interval: std::time::Duration,
-    /// `log.cleaner.*`.
-    pub cleaner: CleanerConfig,
-    /// Rules of topics that set none of their own, until others are set while the broker runs.
-    pub topic_defaults: crate::partition::validate::TopicRules,
-    /// Groups.
-    pub groups: GroupConfig,
-    /// Transactions.
-    pub txns: TxnConfig,
-    /// `transaction.partition.verification.enable`.
-    pub txn_partition_verification: bool,
-    /// `transaction.abort.timed.out.transaction.cleanup.interval.ms`.
-    pub txn_reap_interval: std::time::Duration,
-    /// `transaction.remove.expired.transaction.cleanup.interval.ms`.
-    pub txn_expire_interval: std::time::Duration,
-    /// `transaction.reconcile.interval.ms`.
-    pub txn_reconcile_interval: std::time::Duration,
-    /// `transaction.poll.interval.ms`.
-    pub txn_poll_interval: std::time::Duration,
-    /// Where records are, for people: the directory, or `memory:`.
-    pub log_dir: String,
-    /// Every key as it was given, for DescribeConfigs.
-    pub settings: Arc<crate::config::Settings>,
-}
+use crate::protocol::answer_budget::AnswerBudget;
+pub use crate::protocol::topic_error::TopicError;
 
 /// What clients are told of a listener.
 #[derive(Debug, Clone)]
@@ -234,16 +189,6 @@ impl Broker {
         broker.start_compaction();
         broker.start_repair();
         broker
-    }
-
-    /// Runs the first stage of a request; the second is inside the answer. Only a Produce that
-    /// opens a transaction waits in it, and not for long. Never to be dropped half-way.
-    pub async fn call(
-        self: &Arc<Self>,
-        context: &RequestContext,
-        request: ApiRequest,
-    ) -> Staged<ApiResponse> {
-        crate::handlers::dispatch(self, context, request).await
     }
 
     /// Answers long polls with what there is, sends members of groups away, and refuses to open

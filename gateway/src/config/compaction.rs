@@ -4,9 +4,9 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 
 use super::settings::{ConfigError, Settings};
-use crate::broker::CleanerConfig;
-use crate::partition::CompactionRules;
-use crate::topic_config::millionths;
+use crate::config::CleanerConfig;
+use crate::config::CompactionRules;
+use crate::config::topic_config::millionths;
 
 /// What holds for topics that set nothing of their own.
 ///

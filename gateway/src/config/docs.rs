@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use super::ignored::FAMILIES;
 use super::keys::{Effect, all};
-use crate::topic_config::keys::{TOPIC_KEYS, Use};
+use crate::config::topic_config::keys::{TOPIC_KEYS, Use};
 
 const HEAD: &str = "# Configuration
 

@@ -1,4 +1,6 @@
-//! The configuration: flag over environment over file over default, by Kafka's key names.
+//! Broker and topic configuration, by Kafka's key names. Keys, their parsing, and the plain structs
+//! that carry their values to other modules belong here. A flag overrides the environment, which
+//! overrides the file.
 //!
 //! [`keys`] is the one table of keys. A wrong value is an error that says which key, where it came
 //! from and what is allowed; a known key without effect, and an unknown one, are warnings.
@@ -9,8 +11,11 @@ mod ignored;
 pub mod keys;
 mod listeners;
 mod retention;
+mod rules;
+mod services;
 mod settings;
 mod sources;
+pub mod topic_config;
 
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -26,14 +31,11 @@ use store_adapter::journal::FlushPolicy;
 use store_adapter::volume::Reserve;
 
 pub use self::listeners::{Endpoint, ListenerConfig};
+pub use self::rules::{CompactionRules, RetentionRules, TimestampType, TopicRules, WHOLE};
+pub use self::services::{BrokerConfig, CleanerConfig, Limits, StoreKind};
 pub(crate) use self::settings::check_value;
 pub use self::settings::{ConfigError, Origin, Setting, Settings, Unuse, Unused};
 pub use self::sources::{FileForm, read_environment, read_file};
-
-use crate::boot::StoreKind;
-use crate::broker::BrokerConfig;
-use crate::partition::validate::{TimestampType, TopicRules};
-use crate::server::Limits;
 
 /// How log lines look.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! How long records are kept: several keys for one value, the finer one first.
 
 use super::settings::{ConfigError, Settings};
-use crate::partition::RetentionRules;
+use crate::config::RetentionRules;
 
 const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 3_600_000;

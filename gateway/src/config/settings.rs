@@ -270,7 +270,7 @@ fn allows(key: &Key, value: &str) -> bool {
         Kind::Int { min, max } => value
             .parse::<i64>()
             .is_ok_and(|number| (min..=max).contains(&number)),
-        Kind::Ratio => crate::topic_config::millionths(value).is_some(),
+        Kind::Ratio => crate::config::topic_config::millionths(value).is_some(),
         Kind::Rate => value.parse::<f64>().is_ok_and(|rate| rate >= 1.0),
         Kind::Bool => value.eq_ignore_ascii_case("true") || value.eq_ignore_ascii_case("false"),
         Kind::Choice(choices) => choices.contains(&value),

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use coordinator::machine::txn::{AddClass, TxnError};
 use kafka_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
-use super::{shared_text, txn_request};
-use crate::api::{ApiResponse, RequestContext, Staged};
+use super::shared::txn_request;
+use super::shared_text;
 use crate::broker::Broker;
-use crate::error_code;
+use crate::handlers::error_code;
+use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,

@@ -17,10 +17,11 @@ use kafka_protocol::messages::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, TopicName, TransactionalId,
 };
 
-use super::{shared_text, text, txn_request};
-use crate::api::{ApiResponse, RequestContext, Staged};
+use super::shared::txn_request;
+use super::{shared_text, text};
 use crate::broker::Broker;
-use crate::error_code;
+use crate::handlers::error_code;
+use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 /// What is asked of one transaction.
 struct Asked {

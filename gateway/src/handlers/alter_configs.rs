@@ -11,9 +11,9 @@ use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceRespon
 use kafka_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use super::config_resource::{self, Change, Refusal};
-use crate::api::{ApiResponse, RequestContext, Staged};
+use super::shared::config_resource::{self, Change, Refusal};
 use crate::broker::Broker;
+use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,

@@ -12,8 +12,8 @@ use kafka_protocol::messages::api_versions_response::{
 use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, ApiVersionsResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use crate::api::{ApiInfo, RequestContext, api_table};
-use crate::features::Features;
+use crate::protocol::api::{ApiInfo, RequestContext, api_table};
+use crate::protocol::features::Features;
 
 /// Answers the request and keeps the client's software name for the connection.
 pub fn answer(
@@ -100,13 +100,13 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::api::ConnectionContext;
-    use crate::features::Feature;
-    use crate::turns::Turns;
+    use crate::protocol::api::ConnectionContext;
+    use crate::protocol::features::Feature;
+    use crate::protocol::turns::Turns;
 
     fn context(version: i16) -> RequestContext {
         RequestContext {
-            admitted: crate::admitted::Admitted::default(),
+            admitted: crate::protocol::admitted::Admitted::default(),
             connection: Arc::new(ConnectionContext {
                 id: 1,
                 peer: None,

@@ -9,8 +9,8 @@ use kafka_protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatResponse,
 };
 
-use crate::api::{ApiResponse, Staged};
-use crate::error_code::NO_CONSUMER_PROTOCOL;
+use crate::handlers::error_code::NO_CONSUMER_PROTOCOL;
+use crate::protocol::api::{ApiResponse, Staged};
 
 pub(crate) fn heartbeat() -> Staged<ApiResponse> {
     let response = ConsumerGroupHeartbeatResponse::default();

@@ -14,9 +14,9 @@ use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicR
 use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use crate::api::{ApiResponse, RequestContext, Staged};
 use crate::broker::Broker;
-use crate::error_code;
+use crate::handlers::error_code;
+use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 type Refusal = (ResponseError, String);
 

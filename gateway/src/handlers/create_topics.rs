@@ -17,9 +17,9 @@ use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use kafka_protocol::protocol::StrBytes;
 
 use super::describe_configs::in_force;
-use crate::api::{ApiResponse, RequestContext, Staged};
 use crate::broker::{Broker, NewTopic, TopicError};
-use crate::error_code;
+use crate::handlers::error_code;
+use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 /// Requests of more topics have no configs in their answers, which would be many times as large.
 const DESCRIBED_MAX: usize = 64;

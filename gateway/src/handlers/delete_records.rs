@@ -19,9 +19,9 @@ use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse, Topi
 use store_adapter::runtime::BoxFuture;
 use tokio::sync::mpsc;
 
-use crate::api::{ApiResponse, RequestContext, Staged};
 use crate::broker::Broker;
-use crate::error_code;
+use crate::handlers::error_code;
+use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 /// What is waited for at least: Kafka syncs nothing here, and its clients may say 0.
 const PATIENCE_MIN: Duration = Duration::from_secs(1);

@@ -8,9 +8,9 @@ use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeClusterResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use super::operations;
-use crate::api::{ApiResponse, RequestContext, Staged};
+use super::shared::operations;
 use crate::broker::Broker;
+use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;

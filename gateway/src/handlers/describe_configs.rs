@@ -21,13 +21,13 @@ use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
 
 use super::bounded;
-use super::config_resource::{self, Refusal, Resource};
-use crate::api::{ApiResponse, RequestContext, Staged};
+use super::shared::config_resource::{self, Refusal, Resource};
 use crate::broker::Broker;
 use crate::config::keys::kafka::{self, KAFKA_KEYS, KafkaKey};
 use crate::config::keys::{self, Effect, Key, Kind};
-use crate::topic_config::TOPIC_KEYS;
-use crate::topic_config::keys::{ConfigType, TopicKey, find_dynamic};
+use crate::config::topic_config::TOPIC_KEYS;
+use crate::config::topic_config::keys::{ConfigType, TopicKey, find_dynamic};
+use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 /// Where a value comes from, by Kafka's codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

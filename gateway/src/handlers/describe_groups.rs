@@ -12,9 +12,9 @@ use kafka_protocol::messages::describe_groups_response::{DescribedGroup, Describ
 use kafka_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse, GroupId};
 
 use super::{bounded, text};
-use crate::api::{ApiResponse, RequestContext, Staged};
 use crate::broker::Broker;
-use crate::error_code;
+use crate::handlers::error_code;
+use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 /// Everything that can be done with a group, as bits of Kafka's operation codes: READ 3, DELETE 6,
 /// DESCRIBE 8, DESCRIBE_CONFIGS 10, ALTER_CONFIGS 11. There are no access rules.

@@ -18,9 +18,9 @@ use store_adapter::ids::LogId;
 use store_adapter::volume::Space;
 
 use super::{in_turn, text};
-use crate::api::{ApiResponse, RequestContext, Staged};
 use crate::broker::{Broker, HostedTopic};
 use crate::partition::Partition;
+use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 /// What is asked about, each once; `None` for everything.
 type Wanted = Option<BTreeMap<StrBytes, BTreeSet<i32>>>;

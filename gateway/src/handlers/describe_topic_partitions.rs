@@ -16,10 +16,11 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use super::{bounded, operations};
-use crate::api::{ApiResponse, RequestContext, Staged};
+use super::bounded;
+use super::shared::operations;
 use crate::broker::{Broker, HostedTopic};
-use crate::error_code;
+use crate::handlers::error_code;
+use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 /// Kafka's default of `max.request.partition.size.limit`.
 const PAGE_MAX: i32 = 2000;

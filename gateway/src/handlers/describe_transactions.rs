@@ -17,9 +17,9 @@ use kafka_protocol::messages::{
 };
 
 use super::text;
-use crate::api::{ApiResponse, Staged};
 use crate::broker::Broker;
-use crate::error_code;
+use crate::handlers::error_code;
+use crate::protocol::api::{ApiResponse, Staged};
 
 /// The topic of Kafka's that has the offsets of groups.
 const OFFSETS_TOPIC: &str = "__consumer_offsets";

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use coordinator::machine::txn::{EndReply, EndTxn, TxnError};
 use kafka_protocol::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
 
-use super::txn_request;
-use crate::api::{ApiResponse, RequestContext, Staged};
+use super::shared::txn_request;
 use crate::broker::Broker;
-use crate::error_code;
+use crate::handlers::error_code;
+use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,

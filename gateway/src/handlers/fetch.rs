@@ -22,13 +22,13 @@ use uuid::Uuid;
 
 use self::poll::{beside_records, poll};
 use super::text;
-use crate::answer_budget::AnswerRoom;
-use crate::api::{ApiResponse, RequestContext, Staged};
+use crate::broker::fetch_session::{Answered, FetchKey, FetchWish, SessionError, SessionRequest};
 use crate::broker::{Broker, HostedTopic};
-use crate::error_code;
-use crate::fetch_session::{Answered, FetchKey, FetchWish, SessionError, SessionRequest};
+use crate::handlers::error_code;
 use crate::partition::{Isolation, Partition};
-use crate::wire::fetch::{FetchPartitionReply, FetchReply, FetchTopicReply};
+use crate::protocol::answer_budget::AnswerRoom;
+use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::wire::fetch::{FetchPartitionReply, FetchReply, FetchTopicReply};
 
 /// First version whose answers name leaders.
 const LEADERS_FROM: i16 = 16;

@@ -15,8 +15,8 @@ use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use crate::api::{ApiResponse, RequestContext, Staged};
 use crate::broker::Broker;
+use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 const KEY_TYPE_GROUP: i8 = 0;
 const KEY_TYPE_TRANSACTION: i8 = 1;

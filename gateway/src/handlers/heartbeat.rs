@@ -6,9 +6,9 @@ use coordinator::machine::group::GroupError;
 use coordinator::machine::group::classic::Caller;
 use kafka_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 
-use crate::api::{ApiResponse, RequestContext, Staged};
 use crate::broker::Broker;
-use crate::error_code;
+use crate::handlers::error_code;
+use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,

@@ -14,10 +14,10 @@ use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsRe
 use kafka_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use super::config_resource::{self, Change, Refusal};
-use crate::api::{ApiResponse, RequestContext, Staged};
+use super::shared::config_resource::{self, Change, Refusal};
 use crate::broker::Broker;
-use crate::topic_config::ConfigOp;
+use crate::config::topic_config::ConfigOp;
+use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 const SET: i8 = 0;
 const DELETE: i8 = 1;

@@ -14,10 +14,10 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
 use store_adapter::ids::ProducerEpoch;
 
-use super::txn_request;
-use crate::api::{ApiResponse, RequestContext, Staged};
+use super::shared::txn_request;
 use crate::broker::Broker;
-use crate::error_code;
+use crate::handlers::error_code;
+use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,

@@ -9,10 +9,10 @@ use kafka_protocol::messages::list_config_resources_response::ConfigResource;
 use kafka_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use super::config_resource::{BROKER, TOPIC};
+use super::shared::config_resource::{BROKER, TOPIC};
 use super::{bounded, text};
-use crate::api::{ApiResponse, RequestContext, Staged};
 use crate::broker::Broker;
+use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 /// What a client may ask for: topics, brokers, loggers of brokers, client metrics, groups.
 const TYPES: [i8; 5] = [TOPIC, BROKER, 8, CLIENT_METRICS, 32];

@@ -10,9 +10,9 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 
 use super::{bounded, text};
-use crate::api::{ApiResponse, RequestContext, Staged};
 use crate::broker::Broker;
-use crate::error_code;
+use crate::handlers::error_code;
+use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,

@@ -11,10 +11,10 @@ use kafka_protocol::messages::list_offsets_response::{
 };
 use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse, TopicName};
 
-use crate::api::{ApiResponse, RequestContext, Staged};
 use crate::broker::Broker;
-use crate::error_code;
+use crate::handlers::error_code;
 use crate::partition::{Isolation, ListedOffset, Partition};
+use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;

@@ -3,7 +3,7 @@
 
 use kafka_protocol::messages::ListPartitionReassignmentsResponse;
 
-use crate::api::{ApiResponse, Staged};
+use crate::protocol::api::{ApiResponse, Staged};
 
 pub(crate) fn handle() -> Staged<ApiResponse> {
     let mut response = ListPartitionReassignmentsResponse::default();

@@ -20,10 +20,10 @@ use regex_automata::meta::Regex;
 use regex_automata::util::syntax;
 
 use super::{ROOM_FROM, text};
-use crate::api::{ApiResponse, RequestContext, Staged};
 use crate::broker::Broker;
-use crate::error_code;
-use crate::wire::codec;
+use crate::handlers::error_code;
+use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::wire::codec;
 
 /// States that Kafka knows besides ours. No id is ever seen in them.
 const OTHER_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];

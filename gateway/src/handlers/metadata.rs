@@ -17,10 +17,11 @@ use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse, Topi
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
-use super::{bounded, in_turn, operations};
-use crate::api::{ApiResponse, RequestContext, Staged};
+use super::shared::operations;
+use super::{bounded, in_turn};
 use crate::broker::{Broker, HostedTopic, NoTopic};
-use crate::error_code;
+use crate::handlers::error_code;
+use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 /// First version that can ask for a topic by its id, and whose answers may be without a name.
 const BY_ID: i16 = 12;

@@ -1,11 +1,11 @@
-//! One API key, one file. A handler returns its answer; it never writes to a connection.
+//! One file for each Kafka API. A handler turns a decoded request into a response by calling the
+//! broker; it never writes to a connection. `error_code` maps the broker's errors to Kafka's codes.
 
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
 mod alter_configs;
 mod alter_partition_reassignments;
 pub mod api_versions;
-mod config_resource;
 mod consumer_groups;
 mod create_partitions;
 mod create_topics;
@@ -21,6 +21,7 @@ mod describe_topic_partitions;
 mod describe_transactions;
 mod elect_leaders;
 mod end_txn;
+pub mod error_code;
 mod fetch;
 mod find_coordinator;
 mod heartbeat;
@@ -34,16 +35,14 @@ mod list_offsets;
 mod list_partition_reassignments;
 pub(crate) mod list_transactions;
 mod metadata;
-mod new_offsets;
 mod offset_commit;
 mod offset_delete;
 mod offset_fetch;
 mod offset_for_leader_epoch;
-mod operations;
 mod produce;
+mod shared;
 mod sync_group;
 mod txn_offset_commit;
-mod txn_request;
 mod update_features;
 mod write_txn_markers;
 
@@ -54,29 +53,35 @@ use kafka_protocol::protocol::StrBytes;
 use smallvec::smallvec;
 use store_adapter::ids::ProducerId;
 
-use crate::api::{ApiRequest, ApiResponse, CloseReason, RequestContext, Staged};
 use crate::broker::Broker;
-use crate::order::ADD_OF_BROKERS_FROM;
-use crate::turns::{Key, Keys, Turn};
-use crate::wire::codec;
+use crate::protocol::api::{
+    ADD_OF_BROKERS_FROM, ApiRequest, ApiResponse, CloseReason, RequestContext, Staged,
+};
+use crate::protocol::turns::{Key, Keys, Turn};
+use crate::protocol::wire::codec;
 
 /// From this many bytes on an answer is made only when there is room for it.
 const ROOM_FROM: usize = 64 << 10;
 
-/// Runs the first stage of a request, in its place among those of its connection.
-pub(crate) async fn dispatch(
-    broker: &Arc<Broker>,
-    context: &RequestContext,
-    request: ApiRequest,
-) -> Staged<ApiResponse> {
-    let turn = match in_its_place(context, &request).await {
-        Ok(turn) => turn,
-        Err(reason) => return Staged::Close(reason),
-    };
-    let staged = handle(broker, context, request).await;
-    match turn {
-        Some(turn) => turn.keep(&*broker.env().runtime, context.admitted.clone(), staged),
-        None => staged,
+impl Broker {
+    /// Runs the first stage of a request, in its place among those of its connection; the second
+    /// is inside the response. This is the whole gateway without sockets, as the simulation drives
+    /// it. Only a Produce that opens a transaction waits here, and not for long. The future must
+    /// not be dropped half-way.
+    pub async fn call(
+        self: &Arc<Self>,
+        context: &RequestContext,
+        request: ApiRequest,
+    ) -> Staged<ApiResponse> {
+        let turn = match in_its_place(context, &request).await {
+            Ok(turn) => turn,
+            Err(reason) => return Staged::Close(reason),
+        };
+        let staged = handle(self, context, request).await;
+        match turn {
+            Some(turn) => turn.keep(&*self.env().runtime, context.admitted.clone(), staged),
+            None => staged,
+        }
     }
 }
 

@@ -18,10 +18,10 @@ use kafka_protocol::messages::offset_commit_response::{
 };
 use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 
-use super::new_offsets::{self, Asked, Outcomes};
-use crate::api::{ApiResponse, RequestContext, Staged};
+use super::shared::new_offsets::{self, Asked, Outcomes};
 use crate::broker::Broker;
-use crate::error_code;
+use crate::handlers::error_code;
+use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 /// A retention of the client's that means the broker's.
 const DEFAULT_RETENTION: i64 = -1;

@@ -24,9 +24,9 @@ use kafka_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse, TopicNam
 use kafka_protocol::protocol::StrBytes;
 
 use super::{bounded, shared_text, text};
-use crate::api::{ApiResponse, RequestContext, Staged};
 use crate::broker::Broker;
-use crate::error_code;
+use crate::handlers::error_code;
+use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 /// What the answer says of one partition: offset, leader epoch, metadata, code.
 type Shown = (i64, i32, StrBytes, i16);

@@ -33,13 +33,13 @@ use tokio::sync::oneshot;
 use self::answers::{appended, failed, refused};
 use self::judged::{Judged, Verdict};
 use self::whole::BatchesOf;
-use crate::api::{ApiResponse, CloseReason, RequestContext, Staged};
+use crate::broker::txns::{self, Candidate, Looked, Question, Verification};
 use crate::broker::{Broker, HostedTopic};
-use crate::error_code;
+use crate::handlers::error_code;
 use crate::partition::validate::{self, ValidateError};
 use crate::partition::{AppendError, Appended, Opening, Partition, Ticket};
-use crate::turns::{Key, Keys, Turn};
-use crate::txns::{self, Candidate, Looked, Question, Verification};
+use crate::protocol::api::{ApiResponse, CloseReason, RequestContext, Staged};
+use crate::protocol::turns::{Key, Keys, Turn};
 
 /// Where an answer stands: topic and partition within the request.
 type Place = (usize, usize);

@@ -13,9 +13,9 @@ use coordinator::service::groups::Reply;
 use kafka_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 
 use super::{shared_text, text};
-use crate::api::{ApiResponse, RequestContext, Staged};
 use crate::broker::Broker;
-use crate::error_code;
+use crate::handlers::error_code;
+use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,

@@ -18,11 +18,12 @@ use kafka_protocol::messages::txn_offset_commit_response::{
 };
 use kafka_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 
-use super::new_offsets::{self, Asked, Outcomes};
-use super::{shared_text, txn_request};
-use crate::api::{ApiResponse, RequestContext, Staged};
+use super::shared::new_offsets::{self, Asked, Outcomes};
+use super::shared::txn_request;
+use super::shared_text;
 use crate::broker::Broker;
-use crate::error_code;
+use crate::handlers::error_code;
+use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 /// What is asked, apart from the offsets.
 struct Commit {

@@ -13,10 +13,10 @@ use kafka_protocol::messages::update_features_response::UpdatableFeatureResult;
 use kafka_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use crate::api::{ApiResponse, RequestContext, Staged};
 use crate::broker::Broker;
-use crate::error_code;
-use crate::features::Features;
+use crate::handlers::error_code;
+use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::features::Features;
 
 const UPGRADE: i8 = 1;
 const UNSAFE_DOWNGRADE: i8 = 3;
@@ -95,7 +95,7 @@ fn refusal(update: &FeatureUpdateKey, features: &Features) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::features::Feature;
+    use crate::protocol::features::Feature;
 
     #[test]
     fn a_change_must_be_of_the_kind_that_it_says() {

@@ -18,11 +18,12 @@ use kafka_protocol::messages::write_txn_markers_response::{
 use kafka_protocol::messages::{TopicName, WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use store_adapter::ids::{ProducerEpoch, ProducerId};
 
-use super::{text, txn_request};
-use crate::api::{ApiResponse, RequestContext, Staged};
+use super::shared::txn_request;
+use super::text;
 use crate::broker::Broker;
-use crate::error_code;
+use crate::handlers::error_code;
 use crate::partition::{Marker, Ticket};
+use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 /// A marker of one partition that was queued, or why not.
 type Queued = Result<Ticket, ResponseError>;

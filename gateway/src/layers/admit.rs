@@ -11,9 +11,9 @@ use std::task::{Context, Poll, ready};
 
 use tower::{Layer, Service};
 
-use crate::admitted::Admitted;
-use crate::api::Staged;
-use crate::stack::{Ordered, RawRequest};
+use crate::layers::request::{Ordered, RawRequest};
+use crate::protocol::admitted::Admitted;
+use crate::protocol::api::Staged;
 
 /// See the module.
 #[derive(Debug, Clone, Copy)]

@@ -7,8 +7,8 @@ use std::task::{Context, Poll, ready};
 use store_adapter::runtime::BoxFuture;
 use tower::Service;
 
-use crate::api::{ApiResponse, ApiService, CloseReason, Staged};
-use crate::stack::{DecodedRequest, Ordered};
+use crate::layers::request::{DecodedRequest, Ordered};
+use crate::protocol::api::{ApiResponse, ApiService, CloseReason, Staged};
 
 /// See the module.
 #[derive(Debug, Clone)]

@@ -9,9 +9,9 @@ use std::task::{Context, Poll};
 use futures_util::future::Either;
 use tower::{Layer, Service};
 
-use crate::api::{CloseReason, RequestContext};
-use crate::stack::{DecodedRequest, Ordered, RawRequest};
-use crate::wire::{codec, header};
+use crate::layers::request::{DecodedRequest, Ordered, RawRequest};
+use crate::protocol::api::{CloseReason, RequestContext};
+use crate::protocol::wire::{codec, header};
 
 /// See the module.
 #[derive(Debug, Clone, Copy)]
@@ -73,8 +73,8 @@ mod tests {
     use tower_test::mock;
 
     use super::*;
-    use crate::api::{ApiRequest, Staged};
     use crate::layers::testing::{raw, silent};
+    use crate::protocol::api::{ApiRequest, Staged};
 
     #[tokio::test]
     async fn a_request_arrives_decoded() {

@@ -1,5 +1,5 @@
-//! The layers of the request stack, one per file; their order and its reasons are in
-//! [`crate::stack`].
+//! The tower layers of the request stack, one per file. A concern that applies to every request
+//! belongs here; `stack.rs` sets their order.
 //!
 //! Their futures are named and `Unpin`, because the innermost one is boxed: no layer allocates.
 
@@ -7,6 +7,7 @@ pub mod admit;
 pub mod dispatch;
 pub mod guard_decode;
 pub mod observe;
+pub(crate) mod request;
 pub mod rescue;
 pub mod version_gate;
 
@@ -19,9 +20,9 @@ pub(crate) mod testing {
 
     use bytes::Bytes;
 
-    use crate::api::{ConnectionContext, Staged};
-    use crate::stack::{Ordered, RawRequest};
-    use crate::turns::Turns;
+    use crate::layers::request::{Ordered, RawRequest};
+    use crate::protocol::api::{ConnectionContext, Staged};
+    use crate::protocol::turns::Turns;
 
     /// A request with correlation id 7 and no body.
     pub(crate) fn raw(key: i16, version: i16) -> RawRequest {
@@ -39,7 +40,7 @@ pub(crate) mod testing {
             correlation_id: 7,
             frame: Bytes::new(),
             received: Duration::ZERO,
-            admitted: crate::admitted::Admitted::default(),
+            admitted: crate::protocol::admitted::Admitted::default(),
         }
     }
 

@@ -14,9 +14,9 @@ use store_adapter::runtime::Clock;
 use tower::{Layer, Service};
 use tracing::Span;
 
-use crate::api::Staged;
+use crate::layers::request::{Ordered, RawRequest};
 use crate::metrics::{ApiMetrics, Metrics};
-use crate::stack::{Ordered, RawRequest};
+use crate::protocol::api::Staged;
 
 /// A running watch. Dropped unfinished, it only stops counting the request as in flight.
 #[derive(Debug)]
@@ -152,10 +152,10 @@ mod tests {
     use tower_test::mock;
 
     use super::*;
-    use crate::api::{ApiResponse, CloseReason};
     use crate::handlers::api_versions;
     use crate::layers::testing::{raw, silent};
     use crate::metrics::Sources;
+    use crate::protocol::api::{ApiResponse, CloseReason};
 
     /// How many requests of `api` were timed.
     fn timed(metrics: &Metrics, api: &str) -> u64 {

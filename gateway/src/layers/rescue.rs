@@ -15,8 +15,8 @@ use futures_util::FutureExt;
 use store_adapter::runtime::BoxFuture;
 use tower::{BoxError, Layer, Service};
 
-use crate::api::{ApiResponse, CloseReason, Staged};
-use crate::stack::{Ordered, RawRequest};
+use crate::layers::request::{Ordered, RawRequest};
+use crate::protocol::api::{ApiResponse, CloseReason, Staged};
 
 /// See the module.
 #[derive(Debug, Clone, Copy)]

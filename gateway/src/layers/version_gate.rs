@@ -13,9 +13,9 @@ use futures_util::future::Either;
 use kafka_protocol::messages::ApiKey;
 use tower::{Layer, Service};
 
-use crate::api::{ApiResponse, CloseReason, Staged, api_table};
 use crate::handlers::api_versions;
-use crate::stack::{Ordered, RawRequest};
+use crate::layers::request::{Ordered, RawRequest};
+use crate::protocol::api::{ApiResponse, CloseReason, Staged, api_table};
 
 const API_VERSIONS: i16 = ApiKey::ApiVersions as i16;
 

@@ -6,8 +6,16 @@ use std::time::Duration;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
+use store_adapter::store::Rewritten;
 
-use crate::partition::Compacted;
+/// What a pass did.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Compacted {
+    /// How far it came, and what it left.
+    pub rewritten: Rewritten,
+    /// Whether it had the file that was being written closed.
+    pub sealed: bool,
+}
 
 /// Passes over partitions, and what they made of them.
 #[derive(Debug, Default)]

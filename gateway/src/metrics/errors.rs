@@ -2,7 +2,7 @@
 
 use kafka_protocol::error::ResponseError;
 
-use crate::api::ApiResponse;
+use crate::protocol::api::ApiResponse;
 
 /// Visits the codes of lists inside a list.
 macro_rules! nested {

@@ -1,10 +1,12 @@
-//! What the process counts, for `/metrics`.
+//! What the process counts, for `/metrics`. Every metric is defined and registered here; other
+//! modules only update it.
 //!
 //! Handles are typed and resolved once at start: no lookup by name on the path of a request. No
 //! label ever comes from a client: client ids and transactional ids would be unbounded.
 
 mod compaction;
 mod errors;
+mod history;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,11 +24,11 @@ use store_adapter::journal::JournalCounters;
 use store_adapter::store::StoreError;
 use store_adapter::volume::SyncCounters;
 
-use crate::api::{ApiResponse, api_table};
-use crate::txns::history::HistoryCounters;
+use crate::protocol::api::{ApiResponse, api_table};
 
-pub use compaction::Compactions;
+pub use compaction::{Compacted, Compactions};
 pub(crate) use errors::name as error_name;
+pub use history::HistoryCounters;
 
 type Label = (&'static str, &'static str);
 type ErrorLabels = [(&'static str, String); 2];

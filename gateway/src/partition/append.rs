@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 
 use super::lane::{Entry, Work};
 use super::{AppendError, Opening, Partition, State, Status};
-use crate::admitted::Admitted;
+use crate::protocol::admitted::Admitted;
 
 /// A batch that is durable in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -135,7 +135,7 @@ mod tests {
 
     use super::super::testing::{NOBODY, created, header, lead};
     use super::*;
-    use crate::admitted::Admitted;
+    use crate::protocol::admitted::Admitted;
 
     async fn append(partition: &Arc<Partition>, batches: usize) {
         let header = BatchHeader {

@@ -10,7 +10,7 @@ use store_adapter::store::{Commit, StoreError};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{AppendError, Appended, Partition, Status, Visible};
-use crate::admitted::Admitted;
+use crate::protocol::admitted::Admitted;
 
 /// What a lane entry waits for.
 #[derive(Debug)]

@@ -8,7 +8,7 @@ use store_adapter::fault::{Fault, planted};
 use store_adapter::ids::{ProducerEpoch, ProducerId};
 
 use super::{AppendError, Appended, Partition, Ticket};
-use crate::admitted::Admitted;
+use crate::protocol::admitted::Admitted;
 
 /// The end of a transaction, as its coordinator orders it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,4 +1,5 @@
-//! One partition that this broker leads: producer state, bounds, the append path and reads.
+//! One partition that this broker leads. Code that concerns a single log belongs here: validation,
+//! producer state, appends, reads, retention and compaction.
 //!
 //! Invariants, cited by asserts, tests and checkers:
 //! - `INV-P1` a batch is classified and queued under the partition lock; the lock is never held

@@ -18,7 +18,7 @@ use uuid::Uuid;
 
 use super::testing::{LOG, NOBODY, SHARD, header, lead_on};
 use super::*;
-use crate::admitted::Admitted;
+use crate::protocol::admitted::Admitted;
 
 /// Where an answer of the store waits: it is told, and then let go.
 #[derive(Debug)]

@@ -9,37 +9,13 @@ use parking_lot::Mutex;
 use store_adapter::store::Piece;
 
 use super::{Partition, TrimError, Visible};
+pub use crate::config::RetentionRules;
 
 /// Bytes of pieces that are looked at first, which is one piece: mostly it shows that nothing goes.
 /// Each further look takes twice as many.
 const FIRST_BYTES: u64 = 1;
 /// The most bytes of pieces of one look.
 pub(super) const MOST_BYTES: u64 = 1 << 30;
-
-/// What of a topic's configs deletes its records.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct RetentionRules {
-    /// `retention.ms`: a segment whose largest timestamp is further back goes. -1: never.
-    pub retention_ms: i64,
-    /// `retention.bytes`: the oldest segments go while the others have as many. -1: never.
-    pub retention_bytes: i64,
-    /// `segment.bytes`: how large a segment gets.
-    pub segment_bytes: i64,
-    /// `segment.ms`: how far the timestamps of a segment reach from its first one.
-    pub segment_ms: i64,
-}
-
-impl Default for RetentionRules {
-    /// Kafka's defaults.
-    fn default() -> Self {
-        Self {
-            retention_ms: 604_800_000,
-            retention_bytes: -1,
-            segment_bytes: 1_073_741_824,
-            segment_ms: 604_800_000,
-        }
-    }
-}
 
 /// A partition at the moment of the decision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -12,7 +12,7 @@ use store_adapter::store::Passed;
 
 use super::testing::{created, header, lead, lead_fenced, lead_on};
 use super::*;
-use crate::admitted::Admitted;
+use crate::protocol::admitted::Admitted;
 
 fn txn_batch(pid: i64, epoch: i16, sequence: i32) -> Batch {
     Batch::assemble(

@@ -14,7 +14,7 @@ use store_adapter::blob::{Batches, BlobError, single_batch as split};
 use store_adapter::compression::{UNPACKED_MAX, UnpackError, unpack};
 use store_adapter::records::{RecordError, Records};
 
-use super::{CompactionRules, RetentionRules};
+pub use crate::config::{TimestampType, TopicRules};
 
 /// First version of Produce that has zstd.
 const ZSTD_FROM: i16 = 7;
@@ -23,63 +23,6 @@ const CODEC_MAX: u8 = 4;
 const NO_TIMESTAMP: i64 = -1;
 /// Records that an answer names one by one; a batch may claim more than its bytes can hold.
 const RECORD_ERRORS_MAX: usize = 65_536;
-
-/// Who sets timestamps (`message.timestamp.type`).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum TimestampType {
-    /// The producer.
-    CreateTime,
-    /// The log, at append.
-    LogAppendTime,
-}
-
-/// The configs of a topic that decide about a batch.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TopicRules {
-    /// `max.message.bytes`: largest batch in bytes, as sent, header included.
-    pub max_message_bytes: i64,
-    /// `message.timestamp.type`.
-    pub timestamp_type: TimestampType,
-    /// `message.timestamp.before.max.ms`: how far a timestamp may lie in the past.
-    pub timestamp_before_max_ms: i64,
-    /// `message.timestamp.after.max.ms`: how far a timestamp may lie in the future.
-    pub timestamp_after_max_ms: i64,
-    /// `cleanup.policy` contains compact: every record needs a key.
-    pub compact: bool,
-    /// `validate` is full: compressed batches are unpacked and their records looked at. Those of a
-    /// compacted topic always are.
-    pub unpack: bool,
-    /// `cleanup.policy` contains delete: old records go.
-    pub delete: bool,
-    /// When records go.
-    pub retention: RetentionRules,
-    /// When records that are not the newest of their key go, if `compact`.
-    pub compaction: CompactionRules,
-}
-
-impl TopicRules {
-    /// Whether the records of compressed batches have to be looked at.
-    pub fn look_inside(&self) -> bool {
-        self.unpack || self.compact
-    }
-}
-
-impl Default for TopicRules {
-    /// Kafka's defaults.
-    fn default() -> Self {
-        Self {
-            max_message_bytes: 1_048_588,
-            timestamp_type: TimestampType::CreateTime,
-            timestamp_before_max_ms: i64::MAX,
-            timestamp_after_max_ms: 3_600_000,
-            compact: false,
-            unpack: false,
-            delete: true,
-            retention: RetentionRules::default(),
-            compaction: CompactionRules::default(),
-        }
-    }
-}
 
 /// What is wrong with a batch as a whole.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

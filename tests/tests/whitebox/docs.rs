@@ -24,7 +24,7 @@ fn same(path: &str, generated: &str) {
 fn protocol() {
     let mut text = String::from(
         "# APIs\n\n\
-         Generated from the handler list (`gateway/src/api.rs`); a test keeps it true.\n\n\
+         Generated from the handler list (`gateway/src/protocol/api.rs`); a test keeps it true.\n\n\
          | key | API | versions | notes |\n|---|---|---|---|\n",
     );
     for api in gateway::api::api_table() {

@@ -1,7 +1,7 @@
 //! The keys that Apache Kafka 4.3.1 shows of a broker, with its types and defaults: DescribeConfigs
 //! shows those, too, that have no effect here.
 
-use crate::topic_config::keys::ConfigType;
+use crate::config::topic_config::keys::ConfigType;
 
 /// A key as Kafka has it.
 #[derive(Debug, Clone, Copy)]

@@ -8,14 +8,14 @@ use kafka_protocol::error::ResponseError;
 use tokio::sync::watch;
 
 use super::{FEW, Limits, Target};
-use crate::admitted::Admitted;
-use crate::answer_budget::{AnswerBudget, Room};
 use crate::broker::Broker;
-use crate::error_code;
-use crate::fetch_session::FetchWish;
+use crate::broker::fetch_session::FetchWish;
+use crate::handlers::error_code;
 use crate::partition::{EpochEnd, Isolation, Partition, Visible};
-use crate::wire::fetch::FetchPartitionReply;
-use crate::wire::segment::Segment;
+use crate::protocol::admitted::Admitted;
+use crate::protocol::answer_budget::{AnswerBudget, Room};
+use crate::protocol::wire::fetch::FetchPartitionReply;
+use crate::protocol::wire::segment::Segment;
 
 /// Bytes that a partition takes in an answer beside its records, in memory and encoded.
 const REPLY: usize = 256;

@@ -7,7 +7,7 @@ use kafka_protocol::messages::produce_response::{
 use kafka_protocol::protocol::StrBytes;
 
 use super::{Refusal, Timestamp};
-use crate::error_code;
+use crate::handlers::error_code;
 use crate::partition::{AppendError, Appended, Partition};
 
 pub(super) fn failed(code: ResponseError, log_start: Option<i64>) -> PartitionProduceResponse {

@@ -6,7 +6,7 @@ use store_adapter::ids::ProducerId;
 
 use crate::handlers::shared_text;
 use crate::partition::validate;
-use crate::turns::{Key, Keys};
+use crate::protocol::turns::{Key, Keys};
 
 /// Whose batches a request has.
 #[derive(Default)]

@@ -30,6 +30,7 @@ use store_adapter::runtime::Pace;
 use store_adapter::store::{Left, Rewrite, Rewritten, Sieve, StoredBatch};
 
 use super::{Partition, RetentionRules, Status, TrimError, caught_up};
+pub use crate::metrics::Compacted;
 
 /// Bytes read at once.
 const READ_BYTES: usize = 1 << 20;
@@ -112,15 +113,6 @@ impl Sieve for WhileAllowed {
     fn stands(&self) -> bool {
         (self.pass_of)(self.log).is_some_and(|now| now.rules.allow(&self.rules))
     }
-}
-
-/// What a pass did.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Compacted {
-    /// How far it came, and what it left.
-    pub rewritten: Rewritten,
-    /// Whether it had the file that was being written closed.
-    pub sealed: bool,
 }
 
 /// A partition of which it is known what survives.

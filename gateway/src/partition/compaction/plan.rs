@@ -2,40 +2,7 @@
 
 use store_adapter::store::Piece;
 
-/// Parts of [`CompactionRules::min_dirty_ratio`] that make a whole.
-pub const WHOLE: u32 = 1_000_000;
-
-/// What of a topic's configs compacts its records.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CompactionRules {
-    /// `min.cleanable.dirty.ratio`, in millionths.
-    pub min_dirty_ratio: u32,
-    /// `min.compaction.lag.ms`: a record is left alone for so long.
-    pub min_lag_ms: i64,
-    /// `max.compaction.lag.ms`: after so long a record is compacted, however few there are.
-    pub max_lag_ms: i64,
-    /// `delete.retention.ms`: how long a tombstone stays.
-    pub delete_retention_ms: i64,
-}
-
-impl Default for CompactionRules {
-    /// Kafka's defaults.
-    fn default() -> Self {
-        Self {
-            min_dirty_ratio: WHOLE / 2,
-            min_lag_ms: 0,
-            max_lag_ms: i64::MAX,
-            delete_retention_ms: 86_400_000,
-        }
-    }
-}
-
-impl CompactionRules {
-    /// Whether all that goes by `other` may go by these, too.
-    pub fn allow(&self, other: &Self) -> bool {
-        self.min_lag_ms <= other.min_lag_ms && self.delete_retention_ms <= other.delete_retention_ms
-    }
-}
+pub use crate::config::{CompactionRules, WHOLE};
 
 /// A log at the moment of the decision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

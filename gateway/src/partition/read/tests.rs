@@ -9,7 +9,7 @@ use store_adapter::memory::MemoryStore;
 
 use super::super::testing::{Kept, NOBODY, header, lead_keeping};
 use super::*;
-use crate::admitted::Admitted;
+use crate::protocol::admitted::Admitted;
 
 fn batch(attributes: i16, timestamps: (i64, i64), body: &[u8]) -> Batch {
     let header = BatchHeader {

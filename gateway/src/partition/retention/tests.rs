@@ -6,9 +6,9 @@ use store_adapter::memory::MemoryStore;
 use store_adapter::store::LogStore;
 
 use super::*;
-use crate::admitted::Admitted;
 use crate::partition::guard::Opening;
 use crate::partition::testing::{LOG, Numbers, SHARD, lead};
+use crate::protocol::admitted::Admitted;
 
 fn pieces(sizes_and_times: &[(u64, i64)]) -> Vec<Piece> {
     let numbered = (0..).zip(sizes_and_times);

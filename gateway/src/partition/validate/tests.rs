@@ -3,7 +3,7 @@ use store_adapter::batch::LOG_OVERHEAD;
 use store_adapter::ids::{ProducerEpoch, ProducerId, Sequence};
 
 use super::*;
-use crate::error_code;
+use crate::handlers::error_code;
 use crate::partition::RetentionRules;
 
 const NOW: i64 = 1_700_000_000_000;

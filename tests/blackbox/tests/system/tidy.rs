@@ -129,11 +129,19 @@ fn crates_depend_only_on_what_the_graph_allows() {
         ("gateway", vec!["admin-api", "coordinator", "store-adapter"]),
         (
             "tests",
-            vec!["admin-api", "coordinator", "gateway", "store-adapter"],
+            vec![
+                "admin-api",
+                "blackbox",
+                "coordinator",
+                "gateway",
+                "store-adapter",
+            ],
         ),
+        ("blackbox", vec![]),
     ]);
     for (name, edges) in &allowed {
-        let text = fs::read_to_string(repository().join(name).join("Cargo.toml")).unwrap();
+        let folder = name.replace("blackbox", "tests/blackbox");
+        let text = fs::read_to_string(repository().join(folder).join("Cargo.toml")).unwrap();
         let manifest: toml::Table = text.parse().unwrap();
         for (kind, other) in dependencies(&manifest) {
             if allowed.contains_key(other.as_str()) {
@@ -185,7 +193,7 @@ fn things_appear_only_where_they_may() {
                 "store-adapter/src/backends/journal/sled_index",
                 "gateway/src/config",
                 // What a person names on the command line.
-                "gateway/src/command/",
+                "gateway/src/bin/fencepost/",
             ],
         ),
         (
@@ -222,7 +230,7 @@ fn things_appear_only_where_they_may() {
         (
             "hash order",
             &["HashMap", "HashSet"],
-            &["gateway/src/server.rs"],
+            &["gateway/src/net/server.rs"],
         ),
     ];
     let mut wrong = Vec::new();
@@ -242,6 +250,88 @@ fn things_appear_only_where_they_may() {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+/// The top-level modules of `gateway`. Each may import only from later ones.
+const GATEWAY_ORDER: [&str; 10] = [
+    "app",
+    "net",
+    "stack",
+    "layers",
+    "handlers",
+    "broker",
+    "partition",
+    "metrics",
+    "config",
+    "protocol",
+];
+
+/// The imports of a file of `gateway/src` that break the order. An import through the crate root,
+/// such as a re-export or `crate::{..}`, counts too: it would hide its direction.
+fn upward_imports(path: &str, text: &str) -> Vec<String> {
+    let rank = |module: &str| GATEWAY_ORDER.iter().position(|name| *name == module);
+    let module = path.trim_end_matches(".rs").trim_end_matches("/mod");
+    let own = rank(module.split('/').next().unwrap());
+    let own = own.unwrap_or_else(|| panic!("{path} is not in GATEWAY_ORDER"));
+    let to_root = "super::".repeat(module.split('/').count());
+    let imports = ["crate::", &to_root].map(|root| text.split(root).skip(1));
+    let names = imports.into_iter().flatten().map(|rest| {
+        let end = rest.find(|c: char| !c.is_alphanumeric() && c != '_');
+        &rest[..end.unwrap_or(rest.len())]
+    });
+    // Exported macros have no other path.
+    let names = names.filter(|name| *name != "api_list");
+    let upward = names.filter(|name| rank(name).is_none_or(|other| other < own));
+    upward
+        .map(|name| format!("{path}: crate::{name}"))
+        .collect()
+}
+
+#[test]
+fn upward_imports_are_found() {
+    let allowed = "use crate::config::X; use crate::broker::Y; use super::Z;";
+    assert_eq!(upward_imports("broker/a.rs", allowed), [""; 0]);
+    for (path, text) in [
+        ("broker/a.rs", "crate::handlers::call()"),
+        ("broker/a.rs", "use crate::api::X;"),
+        ("broker/a.rs", "use crate::{net::X};"),
+        ("broker/a.rs", "use super::super::net::X;"),
+        ("broker/mod.rs", "use super::net::X;"),
+    ] {
+        assert_eq!(upward_imports(path, text).len(), 1, "{text}");
+    }
+}
+
+#[test]
+fn imports_of_the_gateway_go_one_way() {
+    let mut wrong = Vec::new();
+    for source in product() {
+        if let Some(path) = source.path.strip_prefix("gateway/src/")
+            && path != "lib.rs"
+            && !path.starts_with("bin/")
+        {
+            wrong.extend(upward_imports(path, &source.text));
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn source_folders_are_described_and_loose_files_are_few() {
+    for src in [
+        "gateway/src",
+        "gateway/src/bin/fencepost",
+        "store-adapter/src",
+    ] {
+        let entries = fs::read_dir(repository().join(src)).unwrap();
+        let paths = entries.map(|entry| entry.unwrap().path());
+        let (folders, loose): (Vec<_>, Vec<_>) = paths.partition(|path| path.is_dir());
+        assert!(loose.len() <= 5, "{loose:?}");
+        for folder in folders.iter().filter(|folder| !folder.ends_with("bin")) {
+            let text = fs::read_to_string(folder.join("mod.rs")).unwrap_or_default();
+            assert!(text.starts_with("//! "), "{}", folder.display());
+        }
+    }
 }
 
 #[test]
@@ -316,7 +406,6 @@ fn nothing_is_left_over() {
         "to\u{64}o!(",
         "unimpl\u{65}mented!(",
     ];
-    let ignored = "#[ign\u{6f}re";
     for source in files(&["rs", "sh", "md", "toml", "yml", "py", "go"]) {
         for (number, line) in source.text.lines().enumerate() {
             for marker in markers {
@@ -327,12 +416,20 @@ fn nothing_is_left_over() {
                     number + 1
                 );
             }
-            assert!(
-                !line.contains(ignored),
-                "{}:{}: ignored test",
-                source.path,
-                number + 1
-            );
+        }
+    }
+}
+
+#[test]
+fn every_ignored_test_is_run_by_a_stage() {
+    let stages = fs::read_to_string(repository().join("scripts/test/stages.sh")).unwrap();
+    for source in files(&["rs"]) {
+        let lines = source.text.lines().map(str::trim_start);
+        for line in lines.filter(|line| line.starts_with("#[ignore")) {
+            let stage = line.strip_prefix("#[ignore = \"stage ");
+            let stage = stage.and_then(|rest| rest.split_once(": "));
+            let is_run = |(name, _)| stages.contains(&format!("    run_marked {name} "));
+            assert!(stage.is_some_and(is_run), "{}: {line}", source.path);
         }
     }
 }

@@ -1,0 +1,7 @@
+//! The whole process. Code that builds a broker from its configuration, starts and stops it, or
+//! connects it to the admin API belongs here. No other module imports this one.
+
+mod admin;
+pub mod boot;
+pub mod gateway;
+mod starting;

@@ -1,0 +1,13 @@
+//! Every subcommand except `serve`, one module each, with its arguments. A command reaches brokers
+//! through `client` and prints through `output`.
+
+pub(crate) mod completions;
+pub(crate) mod configuration;
+pub(crate) mod consume;
+pub(crate) mod doctor;
+pub(crate) mod group;
+pub(crate) mod health;
+pub(crate) mod produce;
+pub(crate) mod store;
+pub(crate) mod topic;
+pub(crate) mod txn;

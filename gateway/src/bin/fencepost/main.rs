@@ -1,0 +1,53 @@
+//! The `fencepost` command: it parses its arguments, then runs the broker (`serve`) or one of the
+//! `commands`.
+
+mod arguments;
+mod client;
+mod commands;
+#[cfg(test)]
+mod docs;
+mod output;
+mod serve;
+mod signals;
+
+use std::future::Future;
+use std::process::ExitCode;
+
+use clap::Parser;
+
+use arguments::{Arguments, Command};
+use output::Failure;
+
+#[cfg(feature = "mimalloc")]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+fn main() -> ExitCode {
+    // Wrong arguments end the process here, with code 2.
+    match Arguments::parse().command() {
+        Command::Serve(serve) => serve::run(&serve),
+        Command::CheckConfig(check) => output::finish(check.run()),
+        Command::Completions(completions) => output::finish(Ok(completions.script())),
+        Command::Config(config) => output::finish(config.run()),
+        Command::Consume(consume) => ask(consume.run()),
+        Command::Doctor(doctor) => ask(doctor.run()),
+        Command::Group(group) => ask(group.run()),
+        Command::Health(health) => ask(health.run()),
+        Command::Produce(produce) => ask(produce.run()),
+        Command::Store(store) => ask(store.run()),
+        Command::Topic(topic) => ask(topic.run()),
+        Command::Txn(txn) => ask(txn.run()),
+    }
+}
+
+/// Runs a command that asks a broker.
+fn ask(answer: impl Future<Output = Result<String, Failure>>) -> ExitCode {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build();
+    let outcome = match runtime {
+        Ok(runtime) => runtime.block_on(answer),
+        Err(error) => Err(Failure::Refused(format!("cannot start: {error}"))),
+    };
+    output::finish(outcome)
+}

@@ -1,0 +1,7 @@
+//! Sockets. Code that accepts connections, reads frames, and keeps requests and responses in order
+//! belongs here. It passes each frame to the stack without decoding its body.
+
+pub mod connection;
+pub mod frame;
+pub mod order;
+pub mod server;

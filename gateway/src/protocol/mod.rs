@@ -1,0 +1,12 @@
+//! Requests and responses as values, and their encoding. What travels with a request through every
+//! layer belongs here too: its share of the memory budgets, and its turn on the connection. This
+//! module imports no other module of the crate.
+
+pub mod admitted;
+pub mod answer_budget;
+pub mod api;
+pub mod features;
+pub mod request_budget;
+pub(crate) mod topic_error;
+pub mod turns;
+pub mod wire;
