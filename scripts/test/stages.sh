@@ -169,7 +169,8 @@ stage_install() {
     archive=$(scripts/release.sh "$scratch")
     mkdir "$scratch/archive"
     tar -xzf "$archive" -C "$scratch/archive" --strip-components 1
-    (cd "$scratch/archive" && ls LICENSE lib/systemd/system/fencepost.service \
+    (cd "$scratch/archive" && ls share/doc/fencepost/LICENSE \
+        lib/systemd/system/fencepost.service \
         share/bash-completion/completions/fencepost share/zsh/site-functions/_fencepost \
         share/fish/vendor_completions.d/fencepost.fish)
     cargo install --locked --path gateway --root "$scratch/path"

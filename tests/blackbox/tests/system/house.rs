@@ -1,5 +1,6 @@
-//! Dockerfile and compose file cannot run where this is built: their command lines can. Each is run
-//! against the built binary with its addresses and directories replaced by ones of this machine.
+//! Dockerfile, compose file and systemd unit cannot run in a test, but their command lines can.
+//! Each is run against the built binary with its addresses and directories replaced by ones of this
+//! machine.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -158,4 +159,21 @@ fn the_compose_command_serves() {
         command.contains(&"/var/lib/fencepost".to_owned()),
         "{command:?}"
     );
+}
+
+#[test]
+fn the_systemd_units_command_serves() {
+    let unit = fs::read_to_string(repository().join("packaging/fencepost.service")).unwrap();
+    let start = "ExecStart=/usr/local/bin/fencepost ";
+    let line = unit.lines().find_map(|line| line.strip_prefix(start));
+    let line = format!(
+        "{} --override listeners=PLAINTEXT://127.0.0.1:0",
+        line.unwrap()
+    );
+    let command: Vec<String> = line.split(' ').map(str::to_owned).collect();
+    // The only directory that the service may write to.
+    assert!(unit.contains("\nStateDirectory=fencepost\n"));
+    assert!(line.contains("--data-dir /var/lib/fencepost "), "{line}");
+    let data = tempfile::tempdir().unwrap();
+    serves(&command, &data.path().join("data"));
 }

@@ -4,6 +4,7 @@ mod command;
 mod differential;
 mod house;
 mod image;
+mod install;
 mod kit_on_kafka;
 mod released_data;
 mod space;

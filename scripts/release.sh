@@ -1,0 +1,32 @@
+#!/usr/bin/env bash
+# Builds a release archive for this machine's platform and prints its path. The archive is laid out
+# like /usr/local.
+#
+# Usage: scripts/release.sh [DIRECTORY]    (default: dist in the build directory)
+set -euo pipefail
+out=${1:+$(realpath -m "$1")}
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+built=$(realpath -m "${CARGO_TARGET_DIR:-target}/dist")
+out=${out:-$built}
+
+cargo build --locked --profile dist -p gateway >&2
+version=$("$built/fencepost" --version)
+name=fencepost-${version##* }-$(rustc --print host-tuple)
+
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
+root=$scratch/$name
+umask 022
+install -D "$built/fencepost" "$root/bin/fencepost"
+install -D -m 644 LICENSE "$root/share/doc/fencepost/LICENSE"
+install -D -m 644 packaging/fencepost.service "$root/lib/systemd/system/fencepost.service"
+for entry in bash:bash-completion/completions/fencepost zsh:zsh/site-functions/_fencepost \
+    fish:fish/vendor_completions.d/fencepost.fish; do
+    file=$root/share/${entry#*:}
+    mkdir -p "$(dirname "$file")"
+    "$built/fencepost" completions "${entry%%:*}" >"$file"
+done
+
+mkdir -p "$out"
+tar -czf "$out/$name.tar.gz" --owner 0 --group 0 --numeric-owner -C "$scratch" "$name"
+echo "$out/$name.tar.gz"
