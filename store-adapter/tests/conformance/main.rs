@@ -159,14 +159,12 @@ impl Case {
     }
 
     fn into_trial(self, shared: Arc<Shared>) -> Trial {
-        let omitted = self.work.is_none();
-        Trial::ignorable_test(self.test(), move || self.run(&shared)).with_ignored_flag(omitted)
+        Trial::ignorable_test(self.test(), move || self.run(&shared))
     }
 
     fn run(&self, shared: &Shared) -> Result<Completion, Failed> {
-        // `--ignored` and `--include-ignored` run omitted cases too. They must not count as passed.
         let Some(work) = self.work else {
-            return Ok(Completion::ignored_with("omitted for this adapter"));
+            return Ok(Completion::ignored_with("does not apply to this store"));
         };
         let _exclusive = self.is_timed().then(|| shared.machine.write());
         let _concurrent = (!self.is_timed()).then(|| shared.machine.read());

@@ -60,11 +60,13 @@ fn seeds_hold_part_3() {
     run_part(3);
 }
 
+/// The slice of the simulation that the default tier runs.
 #[test]
-fn the_same_seed_gives_the_same_events() {
+fn the_first_seeds_hold_and_repeat_their_events() {
     // Every kind of plan, see `plan.rs`.
     for seed in 0..12 {
         let (one, two) = (scenario::run(seed), scenario::run(seed));
+        assert!(one.violations.is_empty(), "{one}");
         assert!(
             one.log.len() > 1000,
             "seed {seed}: {} events",

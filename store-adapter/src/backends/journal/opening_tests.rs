@@ -118,9 +118,9 @@ fn an_opening_does_not_hold_the_indexes_of_all_files() {
     let dir = tempfile::tempdir().unwrap();
     write(dir.path());
     for how in ["offline", "store"] {
-        let name = "an_opening_does_not_hold_the_indexes_of_all_files";
+        let test = std::thread::current();
         let child = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", &format!("journal::opening_tests::{name}")])
+            .args(["--exact", test.name().unwrap()])
             .arg("--nocapture")
             .env(VARIABLE, format!("{how} {}", dir.path().display()))
             .output()
