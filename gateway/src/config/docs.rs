@@ -9,7 +9,7 @@ use crate::config::topic_config::keys::{TOPIC_KEYS, Use};
 const HEAD: &str = "# Configuration
 
 This page is generated from the table of keys (`gateway/src/config/keys.rs`); `UPDATE_GOLDEN=1
-cargo test -p gateway configuration` writes it anew.
+scripts/test.sh only unit configuration` rewrites it.
 
 A value comes from, in this order: a flag of the command, the environment, the file, the default.
 

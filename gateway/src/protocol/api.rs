@@ -6,10 +6,10 @@
 //! producers are. The answer is a second future inside [`Staged::Later`]; answers leave in
 //! request order.
 //!
-//! Kinds whose first stage gives what they do its place overlap ([`crate::net::order`]): their second
-//! stage makes progress without being polled, and dropping it cancels nothing that was ordered.
-//! All others begin when everything before them is settled, and nothing begins before they are;
-//! they may do all they do in the second stage.
+//! Kinds whose first stage gives what they do its place overlap ([`crate::net::order`]): their
+//! second stage makes progress without being polled, and dropping it cancels nothing that was
+//! ordered. All others begin when everything before them is settled, and nothing begins before they
+//! are; they may do all they do in the second stage.
 
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -137,8 +137,8 @@ pub struct RequestContext {
 pub trait ApiService: Clone + Send + Sync + 'static {
     /// Orders the request; the first stage is the returned future. It must not wait for anything
     /// unbounded, because the next request of the connection is read only after it, and it is
-    /// never dropped half-way. Its turn (`crate::protocol::turns`) may be long in coming: then it is not
-    /// ordered once the connection is over.
+    /// never dropped half-way. Its turn (`crate::protocol::turns`) may be long in coming: then it
+    /// is not ordered once the connection is over.
     fn call(
         &self,
         ctx: RequestContext,

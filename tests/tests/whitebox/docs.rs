@@ -39,7 +39,8 @@ fn protocol() {
     topic_configs(&mut text);
     text.push_str(
         "\n## Differences from Apache Kafka 4.3.1\n\n\
-         Each has a test that asks for it by its name (`tests/blackbox/tests/wire/differences.rs`) and that \
+         Each has a test that asks for it by its name \
+         (`tests/blackbox/tests/wire/differences.rs`) and that \
          expects Kafka's\nown answer when it runs on Kafka.\n\n\
          | difference | what and why |\n|---|---|\n",
     );

@@ -9,8 +9,9 @@ use crate::arguments::Arguments;
 
 const HEAD: &str = "# Command line
 
-Generated from the arguments of `fencepost` (`gateway/src/bin/fencepost/arguments.rs`); `UPDATE_GOLDEN=1
-cargo test -p gateway --bin fencepost` writes it anew. `fencepost COMMAND --help` says the same.
+Generated from the arguments of `fencepost` (`gateway/src/bin/fencepost/arguments.rs`).
+`UPDATE_GOLDEN=1 scripts/test.sh only unit docs::` rewrites it.
+`fencepost COMMAND --help` says the same.
 
 Exit codes of all commands but `serve`: 0 done; 1 a finding, or refused by the broker; 2 a wrong
 argument or configuration; 3 the broker can't be reached; 4 no answer in time. `serve` ends with 0
@@ -118,7 +119,7 @@ fn the_page_of_the_command_line_is_current() {
         std::io::Write::write_all(&mut file, page.as_bytes()).unwrap();
     }
     let written = std::fs::read_to_string(&path).unwrap_or_default();
-    let repair = "UPDATE_GOLDEN=1 cargo test -p gateway --bin fencepost";
+    let repair = "UPDATE_GOLDEN=1 scripts/test.sh only unit docs::";
     assert!(written == page, "{} has drifted: {repair}", path.display());
 }
 

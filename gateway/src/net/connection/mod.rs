@@ -2,12 +2,12 @@
 //!
 //! The reader cuts a frame, awaits the first stage of the stack (the request is *ordered*), and
 //! puts the outcome into a bounded queue; only then it reads on. A request of a kind that stands
-//! alone ([`crate::net::order`]) begins when everything before it is settled, and the next frame is read
-//! when it is settled: what waits long keeps nothing behind it in memory. The writer awaits the
-//! answers in that order, adds whatever else is ready, and writes it in one vectored write; what is
-//! in files is sent by other threads ([`Senders`]). A full queue stops the reader, and that stops
-//! the client. Whatever ends a connection, a first stage that has begun is finished, and nothing
-//! that was ordered is cancelled.
+//! alone ([`crate::net::order`]) begins when everything before it is settled, and the next frame is
+//! read when it is settled: what waits long keeps nothing behind it in memory. The writer awaits
+//! the answers in that order, adds whatever else is ready, and writes it in one vectored write;
+//! what is in files is sent by other threads ([`Senders`]). A full queue stops the reader, and that
+//! stops the client. Whatever ends a connection, a first stage that has begun is finished, and
+//! nothing that was ordered is cancelled.
 //!
 //! A request that cannot be answered closes the connection, after the answers to those before it;
 //! a half-closed socket still gets the answers it is owed.

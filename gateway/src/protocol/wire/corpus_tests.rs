@@ -1,5 +1,5 @@
 //! The seeds that the fuzz targets start from: committed, and equal to what is generated here.
-//! `UPDATE_CORPUS=1 cargo test -p gateway corpus` writes them anew.
+//! `UPDATE_CORPUS=1 scripts/test.sh only unit corpus` rewrites them.
 
 use std::collections::BTreeMap;
 use std::fs;

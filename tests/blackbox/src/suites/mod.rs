@@ -2,8 +2,8 @@
 //!
 //! What must pass is listed by name, and so is what does not run, with the reason: a suite that
 //! runs fewer tests than are listed fails, and so does one that runs others.
-//! `scripts/setup-clients.sh` installs the suites; `tests/blackbox/tests/clients/suites.rs` runs them;
-//! `docs/compatibility.md` shows the lists and the last results.
+//! `scripts/setup-clients.sh` installs the suites; `tests/blackbox/tests/clients/suites.rs` runs
+//! them; `docs/compatibility.md` shows the lists and the last results.
 
 pub mod franz_go;
 pub mod kafka_python;

@@ -1,8 +1,7 @@
 //! Every flight through every client while the broker is killed with SIGKILL.
 //!
 //! Five writers with [`KILLS_PER_WRITER`] kills each, every writer with a reader of another
-//! kind.
-//! `FENCEPOST_FLIGHTS_SEED` repeats the kills of a run, `FENCEPOST_FLIGHTS_BROKER=kafka` runs
+//! kind. `FENCEPOST_FLIGHTS_SEED` repeats the kills of a run, `FENCEPOST_FLIGHTS_BROKER=kafka` runs
 //! the same against Apache Kafka, with fewer kills because its restarts take seconds.
 
 use anyhow::bail;

@@ -1,8 +1,8 @@
 //! Real consumers of different makers in one group: they share the partitions, one leaves, the
 //! other gets all, and what they committed is where they stopped.
 //!
-//! Needs kcat and the jars of Apache Kafka. `FENCEPOST_WIRE_TARGET=kafka` runs the same against Apache
-//! Kafka.
+//! Needs kcat and the jars of Apache Kafka. `FENCEPOST_WIRE_TARGET=kafka` runs the same against
+//! Apache Kafka.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;

@@ -1,7 +1,6 @@
 //! The test suites of the clients' makers against a gateway, each with the settings that it wants.
 //!
-//! What has to
-//! pass, and what is left out and why, is listed in `tests/blackbox/src/suites`.
+//! What has to pass, and what is left out and why, is listed in `tests/blackbox/src/suites`.
 
 use blackbox::suites::{
     Suite, franz_go, kafka_python, kafka_tools, librdkafka, platformatic, quixstreams, rust_rdkafka,

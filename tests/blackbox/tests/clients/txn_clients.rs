@@ -2,7 +2,8 @@
 //! once while it and the broker are killed with -9: what a reader of committed records finds is
 //! what was there, each once. The suite `pipes` has the other clients.
 //!
-//! Needs kcat and the jars of Apache Kafka. `TXN_CLIENTS_SEED` repeats the kills of the run that printed it.
+//! Needs kcat and the jars of Apache Kafka. `TXN_CLIENTS_SEED` repeats the kills of the run that
+//! printed it.
 
 use std::fs::File;
 use std::path::Path;
