@@ -179,5 +179,6 @@ stage_install() {
     for binary in "$scratch"/{archive,path,git}/bin/fencepost; do
         FENCEPOST_BIN=$binary run_tests --test system -- install::
     done
-    cargo package "${workspace[@]}" --allow-dirty
+    # In a new directory: cargo would reuse the packages of an earlier run, which have this version.
+    cargo package "${workspace[@]}" --allow-dirty --target-dir "$scratch/target"
 }
