@@ -14,6 +14,8 @@ import (
 
 const abortPercent = 10
 
+var dice = rand.New(rand.NewPCG(1, 1))
+
 // pipe moves records from topic to topic in transactions, with the offsets, until standard input
 // ends; see ../README.md.
 func pipe(bootstrap, source, group, target, transactionalID string) error {
@@ -70,7 +72,7 @@ func move(session *kgo.GroupTransactSession, records []*kgo.Record, target strin
 		moved := &kgo.Record{Topic: target, Partition: r.Partition, Value: r.Value}
 		session.Produce(context.Background(), moved, failed.Promise())
 	}
-	wish := kgo.TransactionEndTry(failed.Err() == nil && rand.IntN(100) >= abortPercent)
+	wish := kgo.TransactionEndTry(failed.Err() == nil && dice.IntN(100) >= abortPercent)
 	// What is aborted, it reads again by itself.
 	committed, err := session.End(context.Background(), wish)
 	if err != nil {

@@ -3,7 +3,7 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Properties;
-import java.util.concurrent.ThreadLocalRandom;
+import java.util.Random;
 import java.util.concurrent.atomic.AtomicBoolean;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
@@ -21,6 +21,7 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
  */
 public final class Pipe {
     private static final int ABORT_PERCENT = 10;
+    private static final Random DICE = new Random(1);
 
     private Pipe() {}
 
@@ -64,7 +65,7 @@ public final class Pipe {
             ends.put(place, new OffsetAndMetadata(record.offset() + 1));
         }
         producer.sendOffsetsToTransaction(ends, consumer.groupMetadata());
-        if (ThreadLocalRandom.current().nextInt(100) >= ABORT_PERCENT) {
+        if (DICE.nextInt(100) >= ABORT_PERCENT) {
             producer.commitTransaction();
             System.out.println("committed\t" + records.count());
             return;

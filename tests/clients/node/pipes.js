@@ -9,7 +9,8 @@
 const fs = require("fs");
 const { Kafka, logLevel } = require("kafkajs");
 
-const ABORT_PERCENT = 10;
+const ABORT_EVERY = 10;
+let transactions = 0;
 // Records of a transaction; without it, as many as a batch has.
 const MOST = Number(process.env.FENCEPOST_PIPES_BATCH || Infinity);
 
@@ -63,7 +64,7 @@ async function main([bootstrap, source, groupId, target, transactionalId]) {
         say("aborted", messages.length);
         return;
       }
-      if (Math.random() * 100 < ABORT_PERCENT) {
+      if (++transactions % ABORT_EVERY === 0) {
         await transaction.abort();
         say("aborted", messages.length);
       } else {

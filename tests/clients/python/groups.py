@@ -73,6 +73,9 @@ def kafka_python(bootstrap, topic, group, strategy):
             pass
 
         def on_partitions_assigned(self, assigned):
+            # kafka-python 3.0 keeps the response to an OffsetFetch that outlasted a poll, and may
+            # resume from it many commits later.
+            consumer._coordinator._offset_fetch_futures.clear()
             say_assigned(assigned)
 
     assignors = {

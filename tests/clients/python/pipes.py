@@ -7,6 +7,7 @@ ends the program, as it would end a service: whoever started it starts it again.
 """
 
 import asyncio
+import faulthandler
 import os
 import random
 import sys
@@ -17,6 +18,8 @@ BATCH = int(os.environ.get("FENCEPOST_PIPES_BATCH", "200"))
 ABORT_PERCENT = 10
 TIMEOUT_MS = 60_000
 SESSION_MS = 6_000
+HUNG_SECONDS = 30
+DICE = random.Random(1)
 
 
 def end_of_input():
@@ -31,7 +34,7 @@ def end_of_input():
 
 
 def aborts():
-    return random.randrange(100) < ABORT_PERCENT
+    return DICE.randrange(100) < ABORT_PERCENT
 
 
 def say(word, count):
@@ -125,6 +128,9 @@ def kafka_python(bootstrap, source, group, target, transactional_id):
         **common,
     )
     while not stop.is_set():
+        # kafka-python 3.0 drops a transactional request if connecting to the coordinator raises,
+        # and then waits for its response for ever. Exit, as a service's watchdog would.
+        faulthandler.dump_traceback_later(HUNG_SECONDS, exit=True)
         try:
             batches = consumer.poll(timeout_ms=200, max_records=BATCH)
         except KafkaConnectionError as error:
