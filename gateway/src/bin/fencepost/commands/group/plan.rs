@@ -58,34 +58,42 @@ fn parsed(line: &str) -> Option<(Option<String>, Place, i64)> {
     Some((group, (topic.clone(), partition), offset.parse().ok()?))
 }
 
-/// The fields of a line, without blanks around them; `None` if text follows a quoted field.
+/// The fields of a line, without blanks around them; `None` where quotes do not match.
 fn fields(line: &str) -> Option<Vec<String>> {
-    // `csv` would trim inside quotes too, and takes a quote after a blank for text.
-    let mut trimmed = String::new();
-    let mut quoted = false;
-    for (index, part) in line.trim().split('"').enumerate() {
-        if index > 0 {
-            trimmed.push('"');
+    let mut fields = Vec::new();
+    let mut rest = line.trim();
+    loop {
+        let (field, after) = if let Some(quoted) = rest.strip_prefix('"') {
+            unquoted(quoted)?
+        } else {
+            let end = rest.find(',').unwrap_or(rest.len());
+            let (field, after) = rest.split_at(end);
+            (field.trim().to_owned(), after)
+        };
+        fields.push(field);
+        let after = after.trim_start();
+        if after.is_empty() {
+            return Some(fields);
         }
-        if index % 2 == 1 {
-            trimmed.push_str(part);
-            continue;
-        }
-        let mut pieces = part.split(',');
-        let first = pieces.next()?;
-        if quoted && !first.trim().is_empty() {
-            return None;
-        }
-        trimmed.push_str(first);
-        for piece in pieces {
-            trimmed.truncate(trimmed.trim_end().len());
-            trimmed.extend([",", piece.trim_start()]);
-        }
-        quoted = trimmed.is_empty() || trimmed.ends_with(',') || (quoted && part.is_empty());
+        rest = after.strip_prefix(',')?.trim_start();
     }
-    let mut builder = csv::ReaderBuilder::new();
-    let mut reader = builder.has_headers(false).from_reader(trimmed.as_bytes());
-    reader.deserialize().next()?.ok()
+}
+
+/// A field whose quote was opened, and what stands behind it.
+fn unquoted(text: &str) -> Option<(String, &str)> {
+    let mut field = String::new();
+    let mut rest = text;
+    loop {
+        let (before, after) = rest.split_once('"')?;
+        field.push_str(before);
+        match after.strip_prefix('"') {
+            Some(again) => {
+                field.push('"');
+                rest = again;
+            }
+            None => return Some((field, after)),
+        }
+    }
 }
 
 /// One line of a plan; `group` where there are several.
@@ -120,6 +128,8 @@ mod tests {
             "a,0,x",
             "\"a,0,5",
             "\"a\"b,0,5",
+            "a,0,\"1",
+            "a,0,5\rb,0,7",
         ] {
             let text = format!("a,0,5\n{bad}\n");
             let refused = Plan::parse(&text).unwrap_err().to_string();
