@@ -4,6 +4,10 @@
 #
 # Usage: scripts/release.sh [DIRECTORY]    (default: dist in the build directory)
 set -euo pipefail
+if (($# > 1)) || [[ ${1:-} == -* ]]; then
+    sed -n '2,/^set /s/^# \?//p' "${BASH_SOURCE[0]}" >&2
+    exit 2
+fi
 out=${1:+$(realpath -m "$1")}
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 built=$(realpath -m "${CARGO_TARGET_DIR:-target}/dist")

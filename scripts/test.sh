@@ -14,6 +14,7 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 full=(stores simulation space full-disks power-cuts kafka clients frameworks suites install)
+targets=(wire system clients whitebox integration amplification conformance recovery unit)
 
 FENCEPOST_CACHE=$(realpath -m "${FENCEPOST_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/fencepost}")
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-$FENCEPOST_CACHE/target}")
@@ -26,6 +27,12 @@ source scripts/test/stages.sh
 
 usage() {
     sed -n '2,/^set /s/^# \?//p' scripts/test.sh
+}
+
+# unknown KIND NAME CHOICE...
+unknown() {
+    echo "unknown $1 '$2'; choose from: ${*:3}" >&2
+    exit 2
 }
 
 # Cargo judges freshness by file times, so it could mistake another checkout's build for this one's.
@@ -66,15 +73,6 @@ run_stage() {
     printf '== %s\n' "${summary[-1]}"
 }
 
-only() {
-    local target=(--test "$1") broker=(--bin fencepost)
-    [[ $1 != unit ]] || target=(--lib --bins) broker=()
-    shift
-    # One command builds both, so that they share their features.
-    ((${#broker[@]} == 0)) || cargo build "${workspace[@]}" "${broker[@]}" "${target[@]}"
-    cargo test "${workspace[@]}" "${target[@]}" -- "$@" 8>&-
-}
-
 case "${1:-default}:$#" in
     default:0) stages=(setup lint scripts build tests exactly-once) ;;
     all:1) stages=(setup lint scripts build tests exactly-once "${full[@]}") ;;
@@ -83,23 +81,20 @@ case "${1:-default}:$#" in
     full:*)
         stages=(build "${@:2}")
         for stage in "${@:2}"; do
-            [[ " ${full[*]} " == *" $stage "* ]] && continue
-            echo "unknown stage '$stage'; choose from: ${full[*]}" >&2
-            exit 2
+            [[ " ${full[*]} " == *" $stage "* ]] || unknown stage "$stage" "${full[@]}"
         done
         ;;
     only:1) usage >&2; exit 2 ;;
-    only:*) stages=() ;;
+    only:*)
+        [[ " ${targets[*]} " == *" $2 "* ]] || unknown target "$2" "${targets[@]}"
+        stages=(only) only=("${@:2}")
+        ;;
     -h:1 | --help:1) usage; exit ;;
     *) usage >&2; exit 2 ;;
 esac
 
 command -v cargo >/dev/null || { echo "cargo is missing: install Rust with rustup" >&2; exit 1; }
 claim_build_directory
-if ((${#stages[@]} == 0)); then
-    only "${@:2}"
-    exit
-fi
 for stage in "${stages[@]}"; do
     before=$failed
     run_stage "$stage"
@@ -109,4 +104,5 @@ done
 printf '\n== summary (%d s)\n' "$SECONDS"
 printf '%s\n' "${summary[@]}"
 echo "$passed passed, $failed failed, $skipped skipped"
-((failed == 0))
+((failed == 0)) || exit 1
+((passed + skipped > 0)) || { echo "no test ran; a test of a stage needs --ignored" >&2; exit 1; }

@@ -26,7 +26,7 @@ find_marked() {
 run_marked() {
     local stage=$1 threads=$2
     shift 2
-    find_marked "$stage"
+    find_marked "$stage" || return
     run_tests "${@:---tests}" -- --test-threads "$threads" --ignored --exact "${marked[@]}"
 }
 
@@ -56,6 +56,19 @@ can_mount() {
 
 wire() {
     run_tests --test wire -- --test-threads 4 "$@"
+}
+
+# The target and arguments of `scripts/test.sh only`.
+only=()
+
+stage_only() {
+    local target=(--lib --bins)
+    if [[ ${only[0]} != unit ]]; then
+        target=(--test "${only[0]}")
+        # One command builds both, so that they share their features.
+        cargo build "${workspace[@]}" --bin fencepost "${target[@]}"
+    fi
+    run_tests "${target[@]}" -- "${only[@]:1}"
 }
 
 stage_setup() {
