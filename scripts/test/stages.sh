@@ -187,8 +187,10 @@ stage_install() {
         share/bash-completion/completions/fencepost share/zsh/site-functions/_fencepost \
         share/fish/vendor_completions.d/fencepost.fish)
     cargo install --locked --path gateway --root "$scratch/path"
-    # This one installs the last commit, not the working tree.
-    cargo install --locked --git "file://$PWD" gateway --root "$scratch/git"
+    # This installs the last commit. In the shared directory cargo would take the working tree's
+    # build for it.
+    cargo install --locked --git "file://$PWD" gateway --root "$scratch/git" \
+        --target-dir "$scratch/target"
     for binary in "$scratch"/{archive,path,git}/bin/fencepost; do
         FENCEPOST_BIN=$binary run_tests --test system -- install::
     done
