@@ -1,11 +1,11 @@
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN cargo build --locked --release -p gateway
+RUN cargo build --locked --profile dist -p gateway
 
 FROM debian:bookworm-slim AS runtime
 RUN useradd --system --home-dir /var/lib/fencepost --create-home fencepost
-COPY --from=build /src/target/release/fencepost /usr/local/bin/fencepost
+COPY --from=build /src/target/dist/fencepost /usr/local/bin/fencepost
 VOLUME /var/lib/fencepost
 WORKDIR /var/lib/fencepost
 EXPOSE 9092

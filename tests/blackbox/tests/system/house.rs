@@ -89,7 +89,7 @@ fn the_images_build_command_names_a_package_of_this_workspace() {
         .lines()
         .filter_map(|line| line.strip_prefix("RUN cargo "))
         .collect();
-    assert_eq!(runs, ["build --locked --release -p gateway"]);
+    assert_eq!(runs, ["build --locked --profile dist -p gateway"]);
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let output = Command::new(cargo)
         .current_dir(repository())
@@ -110,7 +110,7 @@ fn the_images_build_command_names_a_package_of_this_workspace() {
         String::from_utf8_lossy(&output.stderr)
     );
     assert!(
-        text.contains("target/release/fencepost"),
+        text.contains("target/dist/fencepost"),
         "the image copies what it built"
     );
 }
