@@ -5,7 +5,7 @@ use bytes::{Bytes, BytesMut};
 
 use crate::ids::{ProducerEpoch, ProducerId, Sequence};
 use crate::record::batch::{Batch, BatchError, BatchHeader, HEADER_LEN};
-use crate::record::compression::{UNPACKED_MAX, UnpackError, pack, unpack};
+use crate::record::compression::{Compression, UNPACKED_MAX, UnpackError, unpack};
 use crate::record::records::{Record, RecordError, Records};
 
 const NO_TIMESTAMP: i64 = -1;
@@ -93,10 +93,8 @@ pub fn rebuild(
         records_count: count,
         ..header
     };
-    let packed = pack(header.compression(), out.freeze())?;
-    Ok(Rebuilt::Batch(
-        Batch::assemble(kept, &packed).bytes().clone(),
-    ))
+    let rebuilt = Compression::new(header.compression()).batch(kept, &out.freeze())?;
+    Ok(Rebuilt::Batch(rebuilt.bytes().clone()))
 }
 
 /// The batch without records: its offsets, its producer and its sequence numbers stay.
@@ -155,7 +153,9 @@ mod tests {
 
     fn packed(codec: u8, count: i32) -> Bytes {
         let plain = batch(count);
-        let records = pack(codec, plain.bytes().slice(HEADER_LEN..)).unwrap();
+        let records = Compression::new(codec)
+            .compress(&plain.bytes().slice(HEADER_LEN..))
+            .unwrap();
         let head = BatchHeader {
             base_offset: 1000,
             attributes: i16::from(codec),

@@ -1,9 +1,12 @@
 //! The records of a batch, one after the other, in place: no allocation, nothing copied. Those of a
-//! compressed batch are unpacked first (`compression`). Checks what Kafka's `DefaultRecord` checks
-//! when it reads a record.
+//! compressed batch are decompressed first, or by [`walk`] on the way. Checks what Kafka's
+//! `DefaultRecord` checks when it reads a record.
+
+mod stream;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+pub use self::stream::walk;
 use crate::record::batch::{BatchHeader, HEADER_LEN};
 use crate::record::compression::{UNPACKED_MAX, unpack};
 
