@@ -19,6 +19,10 @@ pub trait Host: Send + Sync + Debug + 'static {
     fn boot_id(&self) -> String;
     /// This process's id.
     fn pid(&self) -> u32;
+    /// The namespace in which process ids are valid; empty where the system has none.
+    fn pid_namespace(&self) -> String {
+        String::new()
+    }
     /// When this process started, clock ticks since the boot; 0 if the system does not tell.
     fn start_time(&self) -> u64;
     /// Whether process `pid`, started at `start_time`, runs on this host.
@@ -52,6 +56,11 @@ impl Host for ProcHost {
 
     fn pid(&self) -> u32 {
         std::process::id()
+    }
+
+    fn pid_namespace(&self) -> String {
+        let link = fs::read_link("/proc/self/ns/pid").unwrap_or_default();
+        link.to_string_lossy().into_owned()
     }
 
     fn start_time(&self) -> u64 {

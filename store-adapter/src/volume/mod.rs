@@ -17,6 +17,7 @@ pub mod posix;
 mod range;
 mod space;
 pub mod sum;
+mod system;
 #[cfg(test)]
 mod tests;
 
@@ -160,6 +161,11 @@ pub trait VolumeFile: Send + Sync + Debug {
     /// Reserves space for `len` bytes from the start, without changing the file's length. No error
     /// where the file system can't reserve.
     fn allocate(&self, len: u64) -> VolumeFuture<'_, ()>;
+    /// Takes `len` bytes of space for a file whose content does not matter: as
+    /// [`VolumeFile::allocate`], or by writing them where the file system can't reserve.
+    fn occupy(&self, len: u64) -> VolumeFuture<'_, ()> {
+        self.allocate(len)
+    }
     /// The file's length in bytes.
     fn size(&self) -> VolumeFuture<'_, u64>;
     /// A part of the file that can be sent without reading it; without I/O. `None` where the system

@@ -10,13 +10,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rustix::buffer::spare_capacity;
-use rustix::fs::{FallocateFlags, FileType, Mode, OFlags};
+use rustix::fs::{FileType, Mode, OFlags};
 use rustix::io::{Errno, retry_on_intr};
 use smallvec::SmallVec;
 
 use super::range::OpenFile;
 use super::{
-    DirEntry, FileRange, Space, Volume, VolumeError, VolumeFile, VolumeFuture, VolumePath,
+    DirEntry, FileRange, Space, Volume, VolumeError, VolumeFile, VolumeFuture, VolumePath, system,
 };
 
 /// The most bytes of one write call. Buffered writes of 512 KiB and more fall into a slow mode of
@@ -131,7 +131,8 @@ impl PosixVolume {
 
     fn fsync_dir(&self, dir: &VolumePath) -> Result<(), VolumeError> {
         let fd = self.open_fd(dir, OFlags::RDONLY | OFlags::DIRECTORY, "open directory")?;
-        retry_on_intr(|| rustix::fs::fsync(&fd)).map_err(|errno| error(dir, "sync", errno))
+        // EINVAL is an error too: a volume that cannot sync directories may lose a rename.
+        system::sync_all(&fd).map_err(|errno| error(dir, "sync", errno))
     }
 
     fn make_dirs(&self, dir: &VolumePath) -> Result<(), VolumeError> {
@@ -339,8 +340,7 @@ impl VolumeFile for PosixFile {
 
     fn sync_data(&self) -> VolumeFuture<'_, ()> {
         blocking(move || {
-            retry_on_intr(|| rustix::fs::fdatasync(&self.file.fd))
-                .map_err(|errno| error(&self.path, "sync", errno))
+            system::sync_data(&self.file.fd).map_err(|errno| error(&self.path, "sync", errno))
         })
     }
 
@@ -349,13 +349,19 @@ impl VolumeFile for PosixFile {
             if len == 0 {
                 return Ok(());
             }
-            let fd = &self.file.fd;
-            let reserve = || rustix::fs::fallocate(fd, FallocateFlags::KEEP_SIZE, 0, len);
-            match retry_on_intr(reserve) {
-                // A file system that can't reserve finds out about missing room at the write.
-                Ok(()) | Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
-                Err(errno) => Err(error(&self.path, "reserve", errno)),
-            }
+            // A file system that can't reserve finds out about missing room at the write.
+            let reserved = system::reserve(&self.file.fd, len).map(drop);
+            reserved.map_err(|errno| error(&self.path, "reserve", errno))
+        })
+    }
+
+    fn occupy(&self, len: u64) -> VolumeFuture<'_, ()> {
+        blocking(move || {
+            let occupied = match system::reserve(&self.file.fd, len.max(1)) {
+                Ok(false) => system::fill(&self.file.fd, len),
+                reserved => reserved.map(drop),
+            };
+            occupied.map_err(|errno| error(&self.path, "reserve", errno))
         })
     }
 

@@ -155,7 +155,7 @@ impl SpaceWatch {
             file => file,
         };
         let taken = match file {
-            Ok(file) => file.allocate(self.held_bytes(space)).await,
+            Ok(file) => file.occupy(self.held_bytes(space)).await,
             Err(error) => Err(error),
         };
         match taken {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use serde_json::Value;
 use store_adapter::ids::BrokerId;
 use store_adapter::local::Host;
 use store_adapter::volume::owned::{Claim, OwnedError};
@@ -24,6 +25,9 @@ use crate::volume::layout::{self, Place};
 const WATCH: Duration = Duration::from_secs(2);
 /// How often it is looked at meanwhile.
 const WATCH_STEP: Duration = Duration::from_millis(100);
+
+/// The field of a registration with [`Host::pid_namespace`].
+const PID_NAMESPACE: &str = "pidNamespace";
 
 /// What a registration of an earlier process means for a start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,7 +48,9 @@ fn judge(found: &Registration, host: &dyn Host) -> Verdict {
     let here = !boot_id.is_empty() && found.boot_id == boot_id && found.host == host.name();
     // Brokers of one process, as in tests, can't be told apart by the process.
     let own = found.pid == host.pid() && found.start_time == host.start_time();
-    if !here || own {
+    // Containers may share host name and boot id without seeing each other's processes.
+    let namespace = found.extra.get(PID_NAMESPACE).and_then(Value::as_str);
+    if !here || own || namespace.unwrap_or_default() != host.pid_namespace() {
         Verdict::Watch
     } else if host.is_running(found.pid, found.start_time) {
         Verdict::Runs
@@ -152,6 +158,11 @@ pub(super) async fn register(
         Err(OwnedError::Damaged { .. }) => None,
         Err(error) => return Err(error.into()),
     };
+    let mut extra = old.map_or_else(Extra::new, |old| old.extra);
+    match host.pid_namespace() {
+        namespace if namespace.is_empty() => extra.remove(PID_NAMESPACE),
+        namespace => extra.insert(PID_NAMESPACE.to_owned(), namespace.into()),
+    };
     let registration = Registration {
         id: config.broker_id,
         instance: claim.epoch().instance,
@@ -163,7 +174,7 @@ pub(super) async fn register(
         listeners: config.listeners.clone(),
         version: config.version.clone(),
         stopped: false,
-        extra: old.map_or_else(Extra::new, |old| old.extra),
+        extra,
     };
     let body = padded(&registration).map_err(|error| StartError::Damaged {
         path: path.to_string(),
@@ -243,5 +254,32 @@ impl Heartbeat {
             why: error.to_string(),
         })?;
         claim.replace(&path, body).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use store_adapter::local::FixedHost;
+
+    use super::*;
+
+    #[test]
+    fn a_process_of_another_pid_namespace_is_watched() {
+        let host = FixedHost {
+            name: "h".to_owned(),
+            boot_id: "b".to_owned(),
+            pid: 2,
+            start_time: 2,
+            running: Vec::new(),
+        };
+        let mut found: Registration = serde_json::from_str(
+            r#"{"id":"kaas-0","instance":1,"counter":1,"host":"h","bootId":"b","pid":1,
+                "startTime":1,"listeners":[],"version":"0"}"#,
+        )
+        .unwrap();
+        assert_eq!(judge(&found, &host), Verdict::Gone);
+        let namespace = Value::from("pid:[7]");
+        found.extra.insert(PID_NAMESPACE.to_owned(), namespace);
+        assert_eq!(judge(&found, &host), Verdict::Watch);
     }
 }

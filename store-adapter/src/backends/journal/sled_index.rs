@@ -149,7 +149,7 @@ impl IndexStore for SledIndex {
                 IndexChange::Remove(key) => batch.remove(key.as_slice()),
             }
         }
-        self.guarded(|db| db.apply_batch(batch))
+        self.guarded(|db| db.apply_batch(batch).and_then(|()| db.flush().map(drop)))
     }
 }
 
@@ -183,7 +183,12 @@ async fn lock(env: &Env, dir: &Path, until: Duration) -> Result<File, IndexError
     loop {
         match file.try_lock() {
             Ok(()) => return Ok(file),
-            Err(TryLockError::Error(error)) => return Err(failed(error)),
+            Err(TryLockError::Error(error)) => {
+                return Err(IndexError(format!(
+                    "failed to lock {}: {error}; set --index-dir to a directory on a local disk",
+                    dir.display()
+                )));
+            }
             Err(TryLockError::WouldBlock) if env.clock.monotonic() >= until => {
                 return Err(locked(dir));
             }
@@ -197,6 +202,8 @@ fn open_or_set_aside(dir: &Path) -> Result<sled::Db, Unopened> {
     for _ in 0..2 {
         let path = dir.join("index");
         let config = sled::Config::new().path(path).cache_capacity(CACHE_BYTES);
+        // Each change is flushed. Sled's own flusher would sync twice a second while idle.
+        let config = config.flush_every_ms(None);
         let error = match catch_unwind(AssertUnwindSafe(|| config.open())) {
             Ok(Ok(db)) => return Ok(db),
             Ok(Err(sled::Error::Io(error))) if is_busy(&error) => return Err(Unopened::Busy),

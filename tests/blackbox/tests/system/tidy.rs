@@ -189,6 +189,7 @@ fn things_appear_only_where_they_may() {
             &[
                 "store-adapter/src/volume/posix",
                 "store-adapter/src/volume/range",
+                "store-adapter/src/volume/system",
                 "store-adapter/src/runtime/local.rs",
                 "store-adapter/src/backends/journal/sled_index",
                 "gateway/src/config",

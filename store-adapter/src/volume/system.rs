@@ -1,0 +1,76 @@
+//! System calls that differ between Linux and macOS, and what replaces one where a file system
+//! lacks it.
+
+use std::os::fd::OwnedFd;
+
+use rustix::io::{Errno, Result, retry_on_intr};
+
+/// Makes the data of a file durable.
+pub(super) fn sync_data(fd: &OwnedFd) -> Result<()> {
+    #[cfg(not(target_vendor = "apple"))]
+    return retry_on_intr(|| rustix::fs::fdatasync(fd));
+    #[cfg(target_vendor = "apple")]
+    sync_all(fd)
+}
+
+/// Makes a file or a directory durable.
+pub(super) fn sync_all(fd: &OwnedFd) -> Result<()> {
+    // On macOS, fsync leaves data in the drive's cache. Network file systems have only fsync.
+    #[cfg(target_vendor = "apple")]
+    match retry_on_intr(|| rustix::fs::fcntl_fullfsync(fd)) {
+        Err(Errno::NOTSUP | Errno::NOTTY | Errno::INVAL) => {}
+        outcome => return outcome,
+    }
+    retry_on_intr(|| rustix::fs::fsync(fd))
+}
+
+/// Reserves the first `len` bytes without changing the file's length. Returns `false` where that is
+/// not supported, as on NFS and CephFS.
+#[cfg(target_os = "linux")]
+pub(super) fn reserve(fd: &OwnedFd, len: u64) -> Result<bool> {
+    let keep_size = rustix::fs::FallocateFlags::KEEP_SIZE;
+    match retry_on_intr(|| rustix::fs::fallocate(fd, keep_size, 0, len)) {
+        Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(false),
+        outcome => outcome.map(|()| true),
+    }
+}
+
+/// Elsewhere `fallocate` sets the length, even to less than it was.
+#[cfg(not(target_os = "linux"))]
+#[allow(clippy::unnecessary_wraps, reason = "as on Linux")]
+pub(super) fn reserve(_: &OwnedFd, _: u64) -> Result<bool> {
+    Ok(false)
+}
+
+/// Extends a file to `len` bytes, durably. They are random, so that no file system compresses them.
+pub(super) fn fill(fd: &OwnedFd, len: u64) -> Result<()> {
+    let mut at = u64::try_from(rustix::fs::fstat(fd)?.st_size).unwrap_or(0);
+    let (mut random, mut block) = (fastrand::Rng::with_seed(at), vec![0; 64 << 10]);
+    while at < len {
+        block.truncate(usize::try_from(len - at).unwrap_or(usize::MAX));
+        random.fill(&mut block);
+        match retry_on_intr(|| rustix::io::pwrite(fd, &block, at))? {
+            0 => return Err(Errno::IO),
+            written => at += written as u64,
+        }
+    }
+    sync_data(fd)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt as _;
+
+    use super::*;
+
+    #[test]
+    fn a_filled_file_takes_its_space() {
+        let file = tempfile::tempfile().unwrap();
+        let fd = file.try_clone().unwrap().into();
+        for len in [100_000, 300_000] {
+            fill(&fd, len).unwrap();
+            let metadata = file.metadata().unwrap();
+            assert!(metadata.len() == len && metadata.blocks() * 512 >= len);
+        }
+    }
+}
