@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use coordinator::machine::txn::{EndReply, EndTxn, TxnError};
+use coordinator::machine::txn::{EndReply, EndTxn, Session, TxnError};
 use kafka_protocol::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
 
 use super::shared::txn_request;
@@ -34,7 +34,16 @@ pub(crate) fn handle(
         } else {
             broker.txns().end_txn(&id, &request).await
         };
-        answer(ended)
+        // The broker publishes a fence when it aborts by itself, as on a timeout. The commit that
+        // comes too late for that is not the client's fault.
+        let Session { pid, epoch } = request.session;
+        let is_fenced = || request.commit && broker.fences().table().is_stale(pid, epoch);
+        answer(match ended {
+            Err(TxnError::InvalidTxnState) if request.version >= 5 && is_fenced() => {
+                Err(TxnError::ProducerFenced)
+            }
+            ended => ended,
+        })
     })
 }
 

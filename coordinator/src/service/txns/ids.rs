@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use crate::machine::txn::TxnEntry;
+use store_adapter::ids::ProducerEpoch;
+
+use crate::machine::txn::{Session, TxnEntry};
 use crate::volume::format::{Extra, FormatError, SlotText, TxnEntryFile, TxnSlotFile};
 
 #[derive(Debug)]
@@ -17,6 +19,8 @@ struct Known {
     extra: Option<Box<Extra>>,
     /// The decision is being carried out.
     finishing: bool,
+    /// The last epoch whose commit of nothing was asked to retry.
+    early_commit: Option<ProducerEpoch>,
 }
 
 /// An id. Nobody may use most of them: what is known of one is behind a pointer, for in a map there
@@ -99,6 +103,15 @@ impl Ids {
     pub(super) fn finishing(&mut self, id: &str, finishing: bool) -> Option<bool> {
         let cell = self.cells.get_mut(id)?;
         Some(std::mem::replace(&mut cell.known.finishing, finishing))
+    }
+
+    /// Notes a commit that found no transaction; whether it is the first of the current epoch.
+    pub(super) fn first_early_commit(&mut self, id: &str, session: Session) -> bool {
+        self.cells.get_mut(id).is_some_and(|cell| {
+            let known = &mut cell.known;
+            let is_current = (known.entry.pid, known.entry.epoch) == (session.pid, session.epoch);
+            is_current && known.early_commit.replace(session.epoch) != Some(session.epoch)
+        })
     }
 
     /// The field that an id would have with this entry.
@@ -210,6 +223,7 @@ impl Cell {
             entry,
             extra,
             finishing,
+            early_commit: None,
         };
         Self {
             known: Box::new(known),

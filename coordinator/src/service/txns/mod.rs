@@ -313,7 +313,21 @@ impl Txns {
     /// As [`Txns::init_producer_id`]; [`TxnError::CoordinatorNotAvailable`] if that takes longer
     /// than [`txn::END_WAIT_MS`]: it stays decided, and is finished.
     pub async fn end_txn(&self, id: &str, request: &EndTxn) -> Result<EndReply, TxnError> {
-        self.decide(id, |entry, ctx| txn::end_txn(entry, request, ctx))
-            .await
+        let ended = self
+            .decide(id, |entry, ctx| txn::end_txn(entry, request, ctx))
+            .await;
+        // Under load the Java client's commit can overtake the batch that opens its transaction.
+        // It retries on CONCURRENT_TRANSACTIONS, and INVALID_TXN_STATE is fatal to it.
+        if ended == Err(TxnError::InvalidTxnState)
+            && request.commit
+            && request.version >= 5
+            && self
+                .slot(id)?
+                .lock()
+                .first_early_commit(id, request.session)
+        {
+            return Err(TxnError::ConcurrentTransactions);
+        }
+        ended
     }
 }

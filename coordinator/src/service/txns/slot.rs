@@ -13,7 +13,7 @@ use tokio::sync::{oneshot, watch};
 
 use super::files::SlotFileError;
 use super::ids::Ids;
-use crate::machine::txn::{TxnEntry, TxnError, TxnState};
+use crate::machine::txn::{Session, TxnEntry, TxnError, TxnState};
 use crate::slot_hash::fnv1a32;
 use crate::volume::format::{Format, SlotText, TxnSlotFile};
 
@@ -191,6 +191,10 @@ impl Slot {
     /// Marks that somebody carries the decision of an id out; `false` if somebody does already.
     pub(super) fn begin_finish(&mut self, id: &str) -> bool {
         self.ids.finishing(id, true) == Some(false)
+    }
+
+    pub(super) fn first_early_commit(&mut self, id: &str, session: Session) -> bool {
+        self.ids.first_early_commit(id, session)
     }
 
     pub(super) fn end_finish(&mut self, id: &str) {

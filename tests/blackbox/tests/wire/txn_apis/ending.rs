@@ -25,6 +25,11 @@ async fn t19_nothing_is_open() {
         assert_eq!(stale.0, if version < 2 { 47 } else { 90 }, "v{version}");
         assert_eq!(end(&mut client, "", (pid, 0), true, version).await.0, 42);
     }
+    // Without `end`, which retries on 51.
+    let early = end_request("t19", (pid, 0), true);
+    for code in [differs("commit-of-nothing", 48, 51), 48] {
+        assert_eq!(client.call(&early, 5).await.unwrap().error_code, code);
+    }
     for (session, commit, code) in [
         ((pid, 0), true, 48),
         ((pid, 7), true, 90),

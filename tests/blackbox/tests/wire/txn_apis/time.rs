@@ -18,8 +18,8 @@ async fn t31_a_transaction_that_is_open_for_too_long_is_aborted() {
     assert_eq!(add(&mut client, "t31", (pid, 0), &of, 3).await, [0]);
     let aborted = await_state(&mut client, "t31", "CompleteAbort").await;
     assert_eq!((aborted.producer_id.0, aborted.producer_epoch), (pid, 1));
-    for (version, code) in (0..).zip([47, 47, 90, 90, 90, 48]) {
-        // Version 5 tells a repeat from the epoch: of a commit, while it was aborted.
+    let late = differs("commit-after-timeout", 48, 90);
+    for (version, code) in (0..).zip([47, 47, 90, 90, 90, late]) {
         let answer = end(&mut client, "t31", (pid, 0), true, version).await;
         assert_eq!(answer, (code, -1, -1), "EndTxn v{version}");
     }
