@@ -2,7 +2,8 @@
 //! formats it, [`Place::parse`] reads it back.
 //!
 //! A topic's directory is its Kafka name. Legal names hold only `[a-zA-Z0-9._-]`, so they need no
-//! escaping; the few that this layout takes for itself are refused by [`is_reserved`].
+//! escaping. A name that is taken, by this layout or by a topic that differs only in case, gets a
+//! suffix such as `+1`. The topics of [`Place`] are such directory names.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use store_adapter::ids::{BrokerId, OwnerEpoch, ProducerEpoch, ProducerId, ShardId};
@@ -273,6 +274,10 @@ const OFFSETS_NAME_MAX: usize = 200;
 /// fell into the removal of the file under the names before.
 pub const OFFSETS_NAMES: u32 = 16;
 
+/// The number of the name that replaces the first one where that differs only in case from the
+/// file of another group.
+pub(crate) const OFFSETS_CASE_NAME: u32 = OFFSETS_NAMES;
+
 /// Where the file of a group lies under its name of this number.
 pub fn offsets_path(group: &str, number: u32) -> VolumePath {
     offsets_dir().join(&offsets_name(group, number))
@@ -372,15 +377,19 @@ pub fn trial_rename(broker: BrokerId) -> (VolumePath, VolumePath) {
     (cluster_dir().join(&name), VolumePath::root().join(&name))
 }
 
-/// Whether a name below the root is taken by this layout, so that no topic can have it.
+/// Whether a name below the root is taken by this layout, so that no topic directory has it.
 pub fn is_reserved(name: &str) -> bool {
     matches!(name, CLUSTER_DIR | STORE_DIR | INDEX_DIR)
 }
 
-/// Whether a name below the root is not data of a cluster: the local index, what file systems put
-/// there themselves, and leftovers of a trial rename.
+/// Whether a name below the root is not data of a cluster: the local index, what file systems, file
+/// managers and version control put there, and leftovers of a trial rename.
 pub fn is_foreign(name: &str) -> bool {
-    name == INDEX_DIR || name == "lost+found" || name == ".snapshot" || name.starts_with('~')
+    const NAMES: &str = "lost+found/.snapshot/.snapshots/.snap/.zfs/.DS_Store/.Trashes/.fseventsd/\
+        .Spotlight-V100/.TemporaryItems/.gitkeep/.gitignore/.keep/Thumbs.db/desktop.ini/@eaDir/\
+        $RECYCLE.BIN/System Volume Information";
+    let is_listed = NAMES.split('/').any(|known| known == name);
+    name == INDEX_DIR || is_listed || name.starts_with('~') || name.starts_with("._")
 }
 
 /// Whether a file is one that a look at a directory leaves when it is cut short by a crash: those

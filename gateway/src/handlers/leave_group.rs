@@ -50,7 +50,15 @@ pub(crate) fn handle(
             }
         }
     }
-    Staged::Now(ApiResponse::LeaveGroup(Box::new(response)))
+    let response = ApiResponse::LeaveGroup(Box::new(response));
+    let Some(write) = broker.groups().emptied(&request.group_id) else {
+        return Staged::Now(response);
+    };
+    Staged::Later(Box::pin(async move {
+        // The members have left in any case. A failed write is logged, and retried later.
+        write.durable().await.unwrap_or_default();
+        response
+    }))
 }
 
 fn member(leaving: &Leaving, code: i16) -> MemberResponse {

@@ -77,8 +77,8 @@ struct Inner {
     keys: BTreeMap<Key, Fate>,
     /// The newest generation that a server told anybody.
     generations: BTreeMap<(u64, String), i32>,
-    /// Who has what in a generation of a server.
-    assigned: BTreeMap<(u64, String, i32), BTreeMap<i32, String>>,
+    /// Who has what in a generation. Membership is durable, so this holds across servers.
+    assigned: BTreeMap<(String, i32), BTreeMap<i32, String>>,
     /// The generation in which a commit of a member was sent, by key and offset.
     sent_in: BTreeMap<(Key, i64), Generation>,
     /// The largest offset that was accepted in each generation, as far as anybody knows.
@@ -261,8 +261,8 @@ impl Ledger {
         }
     }
 
-    fn assigned(&self, client: &Client, server: u64, group: &str, member: &Membership, to: &[i32]) {
-        let place = (server, group.to_owned(), member.generation);
+    fn assigned(&self, client: &Client, group: &str, member: &Membership, to: &[i32]) {
+        let place = (group.to_owned(), member.generation);
         let mut inner = self.0.lock();
         let owners = inner.assigned.entry(place.clone()).or_default();
         for partition in to {
@@ -563,7 +563,7 @@ async fn round(share: &Share, connection: &Connection, member: &mut Membership) 
     let Some(partitions) = partitions else {
         return Some(());
     };
-    ledger.assigned(client, server, group, member, &partitions);
+    ledger.assigned(client, group, member, &partitions);
     let of = (server, member.generation);
     for partition in partitions.iter().filter(|n| **n < share.on.partitions) {
         let key = (group.to_owned(), share.on.name.clone(), *partition);

@@ -38,6 +38,7 @@ pub(super) struct Ports {
     pub(super) host: Arc<dyn Host>,
     pub(super) identity: Arc<dyn LocalIdentity>,
     pub(super) config: NodeConfig,
+    pub(super) new_cluster_id: Option<String>,
 }
 
 /// A broker that has started.
@@ -176,7 +177,10 @@ async fn check_new(
 
 async fn is_empty(files: &Files, dir: &VolumePath) -> Result<bool, VolumeError> {
     match files.volume.list(dir).await {
-        Ok(names) => Ok(names.iter().all(|entry| layout::is_probe(&entry.name))),
+        Ok(names) => {
+            let is_data = |name: &str| !layout::is_probe(name) && !layout::is_foreign(name);
+            Ok(!names.iter().any(|entry| is_data(&entry.name)))
+        }
         Err(VolumeError::NotFound { .. }) => Ok(true),
         Err(error) => Err(error),
     }
@@ -233,9 +237,10 @@ async fn settle_cluster(
         }
     } else {
         check_new(files, remembered, Listing::Fresh).await?;
+        let wanted = ports.new_cluster_id.clone();
         let cluster = ClusterFile {
             version: CLUSTER_VERSION,
-            cluster_id: new_cluster_id(&ports.env),
+            cluster_id: wanted.unwrap_or_else(|| new_cluster_id(&ports.env)),
             txn_slots: TXN_SLOTS,
             group_slots: GROUP_SLOTS,
             features: ports.config.features.clone(),
@@ -266,32 +271,9 @@ fn identity_error(error: &io::Error) -> StartError {
 /// `-`, which command lines take for a flag.
 fn new_cluster_id(env: &Env) -> String {
     loop {
-        let id = base64url(env.uuid().as_bytes());
+        let id = URL_SAFE_NO_PAD.encode(env.uuid().as_bytes());
         if !id.starts_with('-') {
             return id;
         }
-    }
-}
-
-fn base64url(bytes: &[u8]) -> String {
-    URL_SAFE_NO_PAD.encode(bytes)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn base64url_has_its_published_values() {
-        for (bytes, text) in [
-            (&b""[..], ""),
-            (b"f", "Zg"),
-            (b"fo", "Zm8"),
-            (b"foobar", "Zm9vYmFy"),
-            (&[0xfb, 0xff, 0xbf], "-_-_"),
-        ] {
-            assert_eq!(base64url(bytes), text);
-        }
-        assert_eq!(base64url(&[0; 16]).len(), 22);
     }
 }

@@ -18,7 +18,7 @@ use super::features::FinalizedFeatures;
 use super::files::Files;
 use super::files::topics::{Found, Known, TopicFiles};
 use super::placement::{self, Inputs};
-use super::topic_name;
+use super::topic_name::{self, NameError};
 use super::view::{Assignment, ClusterView, Topic, TopicIndex};
 use super::{CONFIGS_LEN_MAX, NewTopic, NodeConfig, PARTITIONS_MAX, TOPIC_PARTITIONS_MAX};
 use crate::volume::format::{AssignmentFile, ClusterFile, Health, Listener};
@@ -89,10 +89,11 @@ impl Controller {
 
     async fn load_topics(&mut self) -> Result<(), StartError> {
         let now_ms = self.env.clock.wall_ms();
+        self.files.find_dirs().await?;
         for id in self.files.tombstones(now_ms).await? {
             self.topics.set_deleted(id);
         }
-        for name in self.files.names().await? {
+        for name in self.files.dirs.topics() {
             self.settle(&name, true).await?;
         }
         Ok(())
@@ -350,11 +351,13 @@ impl Controller {
     /// What readers may see. Only after a commit without error.
     pub(super) fn view(&self) -> Option<ClusterView> {
         let file = self.written.as_ref()?;
+        let mut topics = self.topics.clone();
+        topics.dirs = self.files.dirs.suffixed().clone();
         Some(ClusterView {
             cluster_id: self.cluster.cluster_id.as_str().into(),
             features: Arc::new(FinalizedFeatures::of(&self.cluster)),
             broker_configs: Arc::new(self.cluster.broker_configs.clone()),
-            topics: Arc::new(self.topics.clone()),
+            topics: Arc::new(topics),
             assignment: Arc::new(Assignment::new(file, &self.topics)),
         })
     }
@@ -381,6 +384,9 @@ pub(super) fn check_new(
                 name: name.to_owned(),
                 existing: existing.to_string(),
             });
+        }
+        None if topic_name::INTERNAL.contains(&name) => {
+            return Err(NameError::Reserved(name.to_owned()).into());
         }
         None => {}
     }

@@ -22,6 +22,7 @@ mod inspect;
 mod node;
 mod placement;
 mod registration;
+mod topic_dirs;
 mod topic_name;
 mod view;
 
@@ -138,6 +139,19 @@ impl ClusterNode {
         identity: Arc<dyn LocalIdentity>,
         config: NodeConfig,
     ) -> Result<Self, StartError> {
+        Self::start_with_id(env, volume, host, identity, config, None).await
+    }
+
+    /// As [`ClusterNode::start`]. If the volume is empty, the new cluster gets `new_cluster_id`
+    /// instead of a random id.
+    pub async fn start_with_id(
+        env: Env,
+        volume: Arc<dyn Volume>,
+        host: Arc<dyn Host>,
+        identity: Arc<dyn LocalIdentity>,
+        config: NodeConfig,
+        new_cluster_id: Option<String>,
+    ) -> Result<Self, StartError> {
         let (started, wait) = oneshot::channel();
         let runtime = env.runtime.clone();
         let ports = Ports {
@@ -146,6 +160,7 @@ impl ClusterNode {
             host,
             identity,
             config,
+            new_cluster_id,
         };
         // Detached: it ends when every handle is dropped, or by `stop`.
         drop(runtime.spawn_io("cluster", Box::pin(serve(ports, started))));

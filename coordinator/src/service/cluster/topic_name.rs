@@ -1,7 +1,7 @@
-//! Which names a topic may have: Kafka's rules (`org.apache.kafka.common.internals.Topic`), and
-//! the few names that the volume's layout takes for itself.
+//! Which names a topic may have: Kafka's rules (`org.apache.kafka.common.internals.Topic`).
 
-use crate::volume::layout;
+/// Kafka's internal topics. Their state is in files of the volume, so they cannot be created.
+pub(super) const INTERNAL: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
 
 /// Longest name, bytes: with a partition's suffix it still fits a file name.
 const NAME_LEN_MAX: usize = 249;
@@ -21,8 +21,8 @@ pub enum NameError {
     /// It holds something else than ASCII letters, digits, `.`, `_` and `-`.
     #[error("a topic name has only ASCII letters, digits, '.', '_' and '-'; {0:?} has others")]
     IllegalCharacter(String),
-    /// The volume's layout uses it.
-    #[error("the name {0:?} is reserved")]
+    /// It is the name of an internal topic of Kafka's.
+    #[error("the name {0:?} is reserved for an internal topic, which does not exist here")]
     Reserved(String),
 }
 
@@ -37,8 +37,6 @@ pub fn validate(name: &str) -> Result<(), NameError> {
         Err(NameError::TooLong(name.chars().count()))
     } else if !name.bytes().all(legal) {
         Err(NameError::IllegalCharacter(name.to_owned()))
-    } else if layout::is_reserved(name) {
-        Err(NameError::Reserved(name.to_owned()))
     } else {
         Ok(())
     }
@@ -60,6 +58,8 @@ mod tests {
             "A.b_c-9",
             "...",
             "-",
+            "index",
+            "__cluster",
             "__consumer_offsets",
             &"x".repeat(249),
         ] {
@@ -73,12 +73,6 @@ mod tests {
             assert_eq!(
                 validate(bad),
                 Err(NameError::IllegalCharacter(bad.to_owned()))
-            );
-        }
-        for reserved in ["__cluster", "__store", "index"] {
-            assert_eq!(
-                validate(reserved),
-                Err(NameError::Reserved(reserved.to_owned()))
             );
         }
     }

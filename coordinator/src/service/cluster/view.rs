@@ -7,6 +7,7 @@ use store_adapter::ids::{BrokerId, LeaderEpoch, LogId, ShardId};
 use uuid::Uuid;
 
 use super::features::{BrokerConfigs, FinalizedFeatures};
+use super::topic_dirs::Suffixed;
 use super::topic_name::folded;
 use crate::slot_hash::fnv1a32;
 use crate::volume::format::{AssignmentFile, BrokerEntry, SlotEntry};
@@ -45,6 +46,7 @@ pub struct TopicIndex {
     alike: BTreeMap<String, BTreeSet<Arc<str>>>,
     damaged: BTreeSet<String>,
     deleted: BTreeSet<Uuid>,
+    pub(super) dirs: Suffixed,
 }
 
 impl TopicIndex {

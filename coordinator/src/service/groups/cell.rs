@@ -15,8 +15,8 @@ use crate::machine::group::Now;
 use crate::machine::group::classic::{Answer, ClassicGroup, ClassicState, Effects, Fact, Token};
 use crate::machine::group::classic::{JoinReply, SyncReply, Synced};
 
-/// How long members of before this process may come back to a group that had some. They are heard
-/// of every third of their session timeout, which is 45 s by Kafka's default.
+/// How long a group waits for members that its file does not list. They send a heartbeat every
+/// third of their session timeout, which is 45 s by Kafka's default.
 pub(super) const AWAITED_MS: u64 = 60_000;
 
 /// A group.
@@ -107,10 +107,14 @@ impl CellState {
         self.is_vacant() && self.classic.generation() == 0
     }
 
-    /// The file of a group was read of which this process knows nothing yet. One that had members
-    /// has them still: they have not heard that this process has forgotten them.
-    pub(super) fn await_members(&mut self, now: Now) {
+    /// Continues with the members in the group's file, which was just read for the first time. If
+    /// the group had members that the file does not list, they are awaited.
+    pub(super) fn restore_members(&mut self, now: Now) {
         let table = self.offsets.book.durable();
+        if let (Some(stored), Some(protocol_type)) = (&table.generation, table.protocol_type()) {
+            self.classic
+                .restore(stored, protocol_type, table.empty_since_ms(), now);
+        }
         let had_members = table.protocol_type().is_some() && table.empty_since_ms().is_none();
         if had_members {
             self.classic.note_former_members();
@@ -139,11 +143,15 @@ impl CellState {
         }
     }
 
-    /// Prepares that a stable group is known after a restart.
-    pub(super) fn begin(&mut self) {
+    /// Prepares that the file has the group's members as they are now.
+    pub(super) fn store_members(&mut self) {
+        let (members, book) = (membership(self), &mut self.offsets.book);
         if self.classic.state() == ClassicState::Stable {
-            let members = membership(self);
-            self.offsets.book.begin(&members);
+            book.begin(&members);
+        }
+        book.note_membership(&members);
+        if let Some(generation) = self.classic.completed() {
+            book.note_generation(generation, &members);
         }
     }
 
@@ -174,9 +182,7 @@ impl CellState {
         for fact in &effects.facts {
             log(group, fact);
             if matches!(fact, Fact::Empty { .. }) {
-                // Without it a restart would look for its members.
-                let members = membership(self);
-                self.offsets.book.note_membership(&members);
+                self.store_members();
             }
         }
     }

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use super::offsets::membership;
-use super::{Groups, Reply};
+use super::{Groups, Pending, Reply};
 use crate::machine::group::GroupError;
 use crate::machine::group::classic::{
-    Caller, Described, Effects, Join, JoinRefused, JoinReply, Leaving, Staged, Sync, SyncReply,
+    Caller, ClassicState, Described, Effects, Join, JoinRefused, JoinReply, Leaving, Staged, Sync,
+    SyncReply,
 };
 
 impl Groups {
@@ -71,7 +72,9 @@ impl Groups {
                 }
                 let (staged, effects) = state.classic.sync(config, sync, now);
                 // Before the effects, which are the answers of those who wait.
-                state.begin();
+                if state.classic.state() == ClassicState::Stable {
+                    state.store_members();
+                }
                 let reply = match staged {
                     Staged::Now(Ok(synced)) => Reply::Later(state.wait_for_assignment(synced)),
                     Staged::Now(Err(error)) => Reply::Now(Err(error)),
@@ -96,7 +99,8 @@ impl Groups {
     ) -> Result<(), GroupError> {
         self.admit_named(group)?;
         let decided = self.decide(group, false, |state, now| {
-            let reply = state.classic.heartbeat(caller, generation, now);
+            let read = state.offsets.check_read();
+            let reply = read.and_then(|()| state.classic.heartbeat(caller, generation, now));
             (reply, Effects::default())
         })?;
         decided.unwrap_or(Err(GroupError::UnknownMemberId))
@@ -111,9 +115,23 @@ impl Groups {
         self.admit_named(group)?;
         let config = &self.shared.config.classic;
         let decided = self.decide(group, false, |state, now| {
-            state.classic.leave(config, leaving, now)
+            match state.offsets.check_read() {
+                Ok(()) => state.classic.leave(config, leaving, now),
+                Err(error) => (Err(error), Effects::default()),
+            }
         })?;
         decided.unwrap_or_else(|| Ok(vec![Err(GroupError::UnknownMemberId); leaving.len()]))
+    }
+
+    /// The write that records that a group is empty, while it is in flight. LeaveGroup waits for
+    /// it, so that a restart does not bring back a last member that has left.
+    pub fn emptied(&self, group: &str) -> Option<Pending> {
+        let cell = self.cell(group)?;
+        let mut state = cell.lock();
+        state.classic.empty_since()?;
+        let change = state.offsets.book.unchanged().ok();
+        let change = change.filter(|change| !state.offsets.book.is_concluded(*change))?;
+        state.offsets.pending(Ok(change)).ok()
     }
 
     /// What a group looks like; `None` if there is none.
@@ -126,9 +144,7 @@ impl Groups {
             return Ok(None);
         };
         let mut state = cell.lock();
-        if state.offsets.book.is_unread() {
-            return Err(GroupError::CoordinatorLoading);
-        }
+        state.offsets.check_read()?;
         if state.is_missing() {
             return Ok(None);
         }

@@ -118,6 +118,14 @@ impl OffsetState {
         }
     }
 
+    /// Fails until the group's file, and so its members, have been read.
+    pub(super) fn check_read(&self) -> Result<(), GroupError> {
+        if self.book.is_unread() {
+            return Err(GroupError::CoordinatorLoading);
+        }
+        Ok(())
+    }
+
     /// Whether it is known that there is a group. One whose file can't be read counts as if there
     /// were none.
     ///

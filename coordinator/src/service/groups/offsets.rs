@@ -204,6 +204,7 @@ impl Offsets {
         let missing = commit.missing;
         let groups = &self.shared.groups;
         let committed = self.on_cell(group, simple, |state, now| {
+            state.offsets.check_read()?;
             if !simple && state.is_missing() {
                 return Err(missing);
             }
@@ -340,6 +341,7 @@ impl Offsets {
         let simple = generation < 0;
         let (view, groups) = (&self.shared.view, &self.shared.groups);
         let staged = self.on_cell(group, simple, |state, _| {
+            state.offsets.check_read()?;
             if !simple && state.is_missing() {
                 return Err(GroupError::IllegalGeneration);
             }

@@ -111,7 +111,7 @@ impl Slots {
 }
 
 fn file_names(group: &str) -> impl Iterator<Item = String> {
-    (0..layout::OFFSETS_NAMES).map(move |number| {
+    (0..=layout::OFFSETS_CASE_NAME).map(move |number| {
         let path = layout::offsets_path(group, number);
         path.file_name().to_owned()
     })

@@ -199,7 +199,8 @@ impl Writer {
                 let first = state.offsets.book.is_unread();
                 state.offsets.read(file, now.wall_ms);
                 if first {
-                    state.await_members(now);
+                    state.restore_members(now);
+                    self.groups.keep_deadline(cell, &mut state);
                 }
                 state.plan_removal();
                 self.groups.count_bytes(cell, &mut state);

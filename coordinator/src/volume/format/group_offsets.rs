@@ -10,7 +10,7 @@ use store_adapter::fault::{Fault, planted};
 use store_adapter::ids::{ProducerEpoch, ProducerId};
 use uuid::Uuid;
 
-use super::{Extra, Format, FormatError};
+use super::{Extra, Format, FormatError, generation};
 use crate::machine::group::offsets::{
     Applied, BYTES_MAX, Committed, OffsetTable, StagedOffset, StagedTxn, TableParts, TxnNumber,
 };
@@ -70,7 +70,7 @@ pub struct GroupOffsetsFile {
     /// Since when the group has no members, ms since the Unix epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub empty_since_ms: Option<i64>,
-    /// Unknown fields.
+    /// The field `generation`, and unknown ones.
     #[serde(flatten)]
     pub extra: Extra,
 }
@@ -248,6 +248,10 @@ impl GroupOffsetsFile {
         file.topic_ids = ids.map(|(topic, id)| (topic.to_string(), *id)).collect();
         file.protocol_type = table.protocol_type().map(ToString::to_string);
         file.empty_since_ms = table.empty_since_ms();
+        if let Some(stored) = &table.generation {
+            file.extra
+                .insert(generation::FIELD.to_owned(), generation::to_value(stored));
+        }
         file
     }
 
@@ -293,11 +297,17 @@ impl GroupOffsetsFile {
         }
         let ids = self.topic_ids.into_iter();
         parts.topic_ids = ids.map(|(topic, id)| (names.get(&topic), id)).collect();
-        let kept = Kept {
+        let mut kept = Kept {
             fence: self.fence,
             extra: self.extra,
         };
-        (parts.into(), kept)
+        let mut table = OffsetTable::from(parts);
+        let stored = kept.extra.remove(generation::FIELD);
+        table.generation = stored
+            .as_ref()
+            .and_then(generation::from_value)
+            .map(Arc::new);
+        (table, kept)
     }
 }
 

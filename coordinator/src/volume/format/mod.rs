@@ -8,6 +8,7 @@ mod assignment;
 mod broker;
 mod cluster;
 mod fences;
+mod generation;
 mod group_offsets;
 mod id_block;
 mod manifest;

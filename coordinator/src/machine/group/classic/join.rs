@@ -240,6 +240,7 @@ impl ClassicGroup {
             let elected = self.members.elect_protocol(self.leader.as_ref());
             if self.protocol_name == elected {
                 self.restart_session(new.as_str(), turn.now);
+                self.complete();
                 return Staged::Now(Ok(self.rejoined_static(join, new, old_leader)));
             }
         }

@@ -19,8 +19,10 @@ pub(super) struct Member {
     /// It was never told its id: it cannot send heartbeats yet.
     pub(super) is_new: bool,
     pub(super) parked_sync: Option<Token>,
-    /// A static member that was given another id than it had.
+    /// A static member that this process gave another id than it had.
     pub(super) is_renamed: bool,
+    /// The id that it had before, also before this process.
+    pub(super) replaced: Option<MemberId>,
     assignment: Bytes,
     parked_join: Option<Token>,
     protocols: Vec<Protocol>,
@@ -41,6 +43,7 @@ impl Member {
             is_new: true,
             parked_sync: None,
             is_renamed: false,
+            replaced: None,
             parked_join: None,
             protocols: join.protocols.clone(),
             order: 0,
@@ -213,7 +216,7 @@ impl Members {
     /// Puts `new` in the place of a static member, with its seniority.
     pub(super) fn rename(&mut self, old: &str, new: &MemberId) {
         if let Some(mut member) = self.by_id.remove(old) {
-            member.id = new.clone();
+            member.replaced = Some(std::mem::replace(&mut member.id, new.clone()));
             member.is_renamed = true;
             if let Some(instance) = &member.instance_id {
                 self.by_instance.insert(Arc::clone(instance), new.clone());

@@ -25,6 +25,7 @@ mod protocol;
 mod query;
 mod rebalance;
 mod requests;
+mod stored;
 mod subscription;
 mod timers;
 
@@ -49,6 +50,7 @@ pub use query::{Described, DescribedMember};
 use self::member::Members;
 use self::pending::Pending;
 pub use self::pending::{PENDING_BYTES_MAX, PENDING_MAX};
+pub(crate) use self::stored::{Generation, StoredMember};
 use self::timers::{TimerKey, Timers};
 use super::{GroupError, Now};
 
@@ -127,10 +129,12 @@ pub struct ClassicGroup {
     join_phase: JoinPhase,
     /// A member arrived since the initial delay was last extended.
     new_member_added: bool,
-    /// It had members before this process, whose ids nobody knows.
+    /// It had members before this process, which may have ids that were never stored.
     had_members: bool,
     /// Topics that the members of the generation consume; `None` if that is not known.
     subscribed: Option<BTreeSet<String>>,
+    /// The last generation that became Stable or Empty.
+    completed: Option<Arc<Generation>>,
     timers: Timers,
     next_token: u64,
 }
@@ -177,12 +181,13 @@ impl ClassicGroup {
             new_member_added: false,
             had_members: false,
             subscribed: None,
+            completed: None,
             timers: Timers::default(),
             next_token: 0,
         }
     }
 
-    /// The group had members before this process began, of which nothing is known.
+    /// The group had members before this process began.
     pub fn note_former_members(&mut self) {
         self.had_members = true;
     }

@@ -156,16 +156,19 @@ impl ClassicGroup {
         Ok(())
     }
 
-    /// Whether the caller is the member that it says, and not fenced. Where nobody took the place
-    /// of an instance in this process, another id is the one that it had before this process: what
-    /// a client sent with it, and sends again, does not say that there are two of it.
+    /// Whether the caller is the member that it says, and not fenced. An unknown id of a
+    /// static member may have been given out just before a restart and never stored: it is fenced
+    /// only once this process has replaced the member.
     pub(super) fn validate(&self, caller: Caller<'_>) -> Result<(), GroupError> {
         if let Some(instance) = caller.instance_id {
             let id = self.members.by_instance(instance);
             let id = id.ok_or(GroupError::UnknownMemberId)?;
             if id.as_str() != caller.member_id {
                 let member = self.members.get(id.as_str());
-                let former = self.had_members && !member.is_some_and(|m| m.is_renamed);
+                let replaced = member.and_then(|member| member.replaced.as_ref());
+                let fenced = replaced.is_some_and(|id| id.as_str() == caller.member_id)
+                    || member.is_some_and(|member| member.is_renamed);
+                let former = self.had_members && !fenced;
                 return Err(if former {
                     GroupError::UnknownMemberId
                 } else {

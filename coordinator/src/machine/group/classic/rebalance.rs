@@ -146,6 +146,7 @@ impl ClassicGroup {
         self.subscribed = self.subscribed_topics();
         if self.members.is_empty() {
             self.enter(ClassicState::Empty, turn.now);
+            self.complete();
             turn.fact(Fact::Empty {
                 generation: self.generation,
             });
@@ -176,7 +177,7 @@ impl ClassicGroup {
     }
 
     /// Topics of the members' metadata for the protocol in force; `None` where it is not known.
-    fn subscribed_topics(&self) -> Option<BTreeSet<String>> {
+    pub(super) fn subscribed_topics(&self) -> Option<BTreeSet<String>> {
         if !self.uses_consumer_protocol() {
             return None;
         }

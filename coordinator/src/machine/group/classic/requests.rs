@@ -110,6 +110,7 @@ impl ClassicGroup {
         }
         self.propagate(None, turn);
         self.enter(ClassicState::Stable, turn.now);
+        self.complete();
         turn.fact(Fact::Stable {
             generation: self.generation,
         });

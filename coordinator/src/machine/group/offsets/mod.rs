@@ -23,6 +23,8 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
+use crate::machine::group::classic::Generation;
+
 pub use retention::{Membership, Retention};
 pub use size::BYTES_MAX;
 pub use table::{Applied, Committed, NewOffset, OffsetTable, StagedOffset, StagedTxn, TableParts};
@@ -361,6 +363,20 @@ impl OffsetBook {
             Ok(())
         });
         noted.ok()
+    }
+
+    /// Prepares that a completed generation outlives a restart, unless it is stored already or the
+    /// group does not exist.
+    pub(crate) fn note_generation(&mut self, generation: &Arc<Generation>, members: &Membership) {
+        if self.ahead.is_nothing() || self.ahead.generation.as_ref() == Some(generation) {
+            return;
+        }
+        let noted = self.change_by(members.bytes(), |table| {
+            members.note_in(table);
+            table.generation = Some(generation.clone());
+        });
+        // While the book is unsettled no SyncGroup succeeds, and the next one comes here again.
+        noted.map(drop).unwrap_or_default();
     }
 
     /// What a partition has. `standing` says whether the topic of a name and id is still there.

@@ -8,6 +8,7 @@ use uuid::Uuid;
 
 use super::size;
 use super::txn::TxnNumber;
+use crate::machine::group::classic::Generation;
 
 /// A committed offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -109,6 +110,8 @@ pub struct OffsetTable {
     pub(super) next_seq: u64,
     pub(super) protocol_type: Option<Arc<str>>,
     pub(super) empty_since_ms: Option<i64>,
+    /// The last completed generation. It has a size limit of its own, and is not in `bytes`.
+    pub(crate) generation: Option<Arc<Generation>>,
     /// The group was deleted: there is nothing else.
     pub(super) deleted: bool,
     /// Upper bound of the file's length, bytes.
@@ -152,6 +155,7 @@ impl From<TableParts> for OffsetTable {
             next_seq: parts.next_seq,
             protocol_type: parts.protocol_type,
             empty_since_ms: parts.empty_since_ms,
+            generation: None,
             deleted: parts.deleted,
             bytes: 0,
         };

@@ -10,6 +10,7 @@ use store_adapter::volume::VolumePath;
 use store_adapter::volume::owned::{Area, Claim, OwnedError, OwnedFiles, PresentOwner};
 
 use super::Files;
+use super::group_names::GroupNames;
 use crate::service::groups::{FoundGroup, GroupFileError, GroupFiles};
 use crate::volume::format::GroupOffsetsFile;
 use crate::volume::layout::{self, OffsetsName};
@@ -22,6 +23,7 @@ pub struct VolumeGroupFiles {
     instance: u64,
     /// At most one a slot.
     claims: Mutex<BTreeMap<u32, Arc<Claim>>>,
+    names: Mutex<GroupNames>,
 }
 
 impl VolumeGroupFiles {
@@ -31,6 +33,7 @@ impl VolumeGroupFiles {
             owned,
             instance,
             claims: Mutex::default(),
+            names: Mutex::default(),
         }
     }
 
@@ -50,7 +53,37 @@ impl VolumeGroupFiles {
         self.claims.lock().insert(slot, Arc::new(claim));
         let dir = layout::offsets_dir();
         let written = written.iter().filter(|path| path.parent() == dir);
-        Ok(written.filter_map(|path| found(path.file_name())).collect())
+        let written = written.map(VolumePath::file_name);
+        let mut names = self.names.lock();
+        Ok(written
+            .inspect(|name| names.insert(name))
+            .filter_map(found)
+            .collect())
+    }
+
+    /// The path of a group's file, and which of its names that is: the first one that no earlier
+    /// owner may still unlink.
+    async fn path_of(
+        &self,
+        claim: &Claim,
+        group: &str,
+    ) -> Result<(VolumePath, u32), GroupFileError> {
+        let is_condemned = async |number| {
+            let path = layout::offsets_path(group, number);
+            claim.is_condemned(&path).await.map_err(file_error)
+        };
+        // Either form of the first name may be the one that was condemned.
+        if !is_condemned(0).await? && !is_condemned(layout::OFFSETS_CASE_NAME).await? {
+            let first = self.names.lock().choose(group);
+            return Ok((layout::offsets_path(group, first), 0));
+        }
+        for number in 1..layout::OFFSETS_NAMES {
+            if !is_condemned(number).await? {
+                return Ok((layout::offsets_path(group, number), number));
+            }
+        }
+        let why = "every name that its file may have is condemned";
+        Err(GroupFileError::NotApplied(why.to_owned()))
     }
 
     async fn load(
@@ -67,7 +100,7 @@ impl VolumeGroupFiles {
         group: &str,
     ) -> Result<Option<GroupOffsetsFile>, GroupFileError> {
         let claim = self.claimed(slot)?;
-        let (path, _) = path_of(&claim, group).await?;
+        let (path, _) = self.path_of(&claim, group).await?;
         let Some(file) = self.load(&claim, &path).await.map_err(file_error)? else {
             return Ok(None);
         };
@@ -95,6 +128,12 @@ impl GroupFiles for VolumeGroupFiles {
         Box::pin(async move {
             let names = self.files.fresh_list(&layout::offsets_dir()).await;
             let names = names.map_err(|error| GroupFileError::NotApplied(error.to_string()))?;
+            let mut known = self.names.lock();
+            if !std::mem::replace(&mut known.listed, true) {
+                for entry in &names {
+                    known.insert(&entry.name);
+                }
+            }
             Ok(names
                 .iter()
                 .filter_map(|entry| found(&entry.name))
@@ -118,7 +157,7 @@ impl GroupFiles for VolumeGroupFiles {
                 return Ok(None);
             };
             if let Some(group) = file.group
-                && path_of(&claim, &group).await?.0 == path
+                && self.path_of(&claim, &group).await?.0 == path
             {
                 return Ok(Some(group));
             }
@@ -142,12 +181,14 @@ impl GroupFiles for VolumeGroupFiles {
     ) -> BoxFuture<'a, Result<(), GroupFileError>> {
         Box::pin(async move {
             let claim = self.claimed(slot)?;
-            let (path, number) = path_of(&claim, group).await?;
+            let (path, number) = self.path_of(&claim, group).await?;
             if number + 1 == layout::OFFSETS_NAMES {
                 // The group needs it.
                 return Ok(());
             }
-            claim.remove(&path).await.map_err(file_error)
+            claim.remove(&path).await.map_err(file_error)?;
+            self.names.lock().remove(path.file_name());
+            Ok(())
         })
     }
 
@@ -159,24 +200,11 @@ impl GroupFiles for VolumeGroupFiles {
     ) -> BoxFuture<'a, Result<(), GroupFileError>> {
         Box::pin(async move {
             let claim = self.claimed(slot)?;
-            let (path, _) = path_of(&claim, group).await?;
+            let (path, _) = self.path_of(&claim, group).await?;
             let replaced = self.files.replace(&claim, &path, &file).await;
             replaced.map_err(file_error)
         })
     }
-}
-
-/// Where the file of a group lies, and which of its names that is: the first one that nobody may
-/// yet unlink.
-async fn path_of(claim: &Claim, group: &str) -> Result<(VolumePath, u32), GroupFileError> {
-    for number in 0..layout::OFFSETS_NAMES {
-        let path = layout::offsets_path(group, number);
-        if !claim.is_condemned(&path).await.map_err(file_error)? {
-            return Ok((path, number));
-        }
-    }
-    let why = "every name that its file may have is condemned";
-    Err(GroupFileError::NotApplied(why.to_owned()))
 }
 
 fn found(name: &str) -> Option<FoundGroup> {

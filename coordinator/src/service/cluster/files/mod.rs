@@ -3,6 +3,7 @@
 
 pub(super) mod block;
 pub(super) mod fences;
+mod group_names;
 pub(super) mod groups;
 pub(super) mod partitions;
 pub(super) mod queues;

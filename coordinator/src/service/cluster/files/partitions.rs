@@ -53,7 +53,8 @@ pub(in crate::service::cluster) struct PartitionStore {
 /// A partition that this broker leads.
 #[derive(Debug)]
 struct Led {
-    topic: String,
+    /// The directory of its topic.
+    dir: String,
     id: Uuid,
     partition: u32,
     shard: ShardId,
@@ -82,7 +83,7 @@ impl PartitionStore {
             return Err(NodeError::NotLeader);
         }
         Ok(Led {
-            topic: topic.name.to_string(),
+            dir: view.topics.dirs.dir(&topic.name).to_owned(),
             id: topic.id,
             partition: log.partition,
             shard,
@@ -160,7 +161,7 @@ impl PartitionStore {
         let led = self.led(view, log)?;
         let claim = self.claim(led.shard, led.epoch).await?;
         let places = Places::of(&led);
-        let dir = layout::partition_dir(&led.topic, led.partition);
+        let dir = layout::partition_dir(&led.dir, led.partition);
         let made = files.volume.create_dir_all(&dir).await;
         made.map_err(OwnedError::NotApplied)?;
         match file {
@@ -202,7 +203,7 @@ struct Places {
 
 impl Places {
     fn of(led: &Led) -> Self {
-        let topic = || led.topic.clone();
+        let topic = || led.dir.clone();
         Self {
             manifest: Place::Manifest(topic(), led.partition).path(),
             producer_state: Place::ProducerState(topic(), led.partition).path(),

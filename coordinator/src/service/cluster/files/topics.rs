@@ -9,6 +9,7 @@ use uuid::Uuid;
 
 use super::Files;
 use crate::service::cluster::TOPIC_PARTITIONS_MAX;
+use crate::service::cluster::topic_dirs::{self, TopicDirs};
 use crate::service::cluster::topic_name;
 use crate::service::cluster::view::{Topic, TopicIndex};
 use crate::volume::format::{
@@ -56,11 +57,18 @@ impl Known<'_> {
 pub(in crate::service::cluster) struct TopicFiles {
     files: Files,
     claim: Claim,
+    pub(in crate::service::cluster) dirs: TopicDirs,
 }
 
 impl TopicFiles {
     pub(in crate::service::cluster) fn new(files: Files, claim: Claim) -> Self {
-        Self { files, claim }
+        let dirs = TopicDirs::default();
+        Self { files, claim, dirs }
+    }
+
+    /// The name of a topic's directory.
+    fn dir(&self, topic: &str) -> String {
+        self.dirs.suffixed().dir(topic).to_owned()
     }
 
     /// Reads another file of the controller's area; `None` if it was never written.
@@ -114,7 +122,7 @@ impl TopicFiles {
         if topic_name::validate(&tombstone.name).is_err() {
             return Ok(false);
         }
-        let path = Place::TopicId(tombstone.name.clone()).path();
+        let path = Place::TopicId(self.dir(&tombstone.name)).path();
         match self.files.read::<TopicIdFile>(&self.claim, &path).await {
             Ok(Some(found)) => Ok(found.deleted || found.topic_id != tombstone.topic_id),
             Ok(None) | Err(OwnedError::Damaged { .. }) => Ok(false),
@@ -122,15 +130,20 @@ impl TopicFiles {
         }
     }
 
-    /// Names below the root that may be topics.
-    pub(in crate::service::cluster) async fn names(&self) -> Result<Vec<String>, OwnedError> {
-        let names = self.files.fresh_list(&VolumePath::root()).await;
-        let names = names.map_err(OwnedError::NotApplied)?;
-        let dirs = names.into_iter().filter(|entry| entry.is_dir);
-        let dirs = dirs.map(|entry| entry.name);
-        Ok(dirs
-            .filter(|name| topic_name::validate(name).is_ok())
-            .collect())
+    /// Lists the directories of topics; this comes before any topic is read.
+    pub(in crate::service::cluster) async fn find_dirs(&mut self) -> Result<(), OwnedError> {
+        let entries = self.files.fresh_list(&VolumePath::root()).await;
+        for entry in entries.map_err(OwnedError::NotApplied)? {
+            let mut topic = topic_dirs::topic_of(&entry.name).filter(|_| entry.is_dir);
+            // Such a directory may be read-only, and looking for a missing file writes a probe.
+            if topic == Some(&entry.name) && layout::is_foreign(&entry.name) {
+                let path = Place::TopicId(entry.name.clone()).path();
+                let is_topic = self.files.volume.open(&path).await.is_ok();
+                topic = topic.filter(|_| is_topic);
+            }
+            self.dirs.found(&entry.name, topic);
+        }
+        Ok(())
     }
 
     /// Reads a name's files, and finishes a deletion that a crash cut short. A creation that was
@@ -141,7 +154,7 @@ impl TopicFiles {
         name: &str,
         known: &Known<'_>,
     ) -> Result<Found, OwnedError> {
-        let path = Place::TopicId(name.to_owned()).path();
+        let path = Place::TopicId(self.dir(name)).path();
         let file: TopicIdFile = match self.files.read(&self.claim, &path).await {
             Ok(Some(file)) => file,
             Ok(None) if known.is_assigned(name) => {
@@ -183,7 +196,7 @@ impl TopicFiles {
 
     /// The topic of an identity that is whole.
     async fn complete(&self, name: &str, file: TopicIdFile) -> Result<Found, OwnedError> {
-        let path = Place::TopicConfig(name.to_owned()).path();
+        let path = Place::TopicConfig(self.dir(name)).path();
         let config = match self.files.read::<TopicConfigFile>(&self.claim, &path).await {
             Ok(config) => config.unwrap_or_default(),
             // Without its configs a topic is not served: a default could delete its records.
@@ -196,7 +209,7 @@ impl TopicFiles {
         };
         if !(1..=TOPIC_PARTITIONS_MAX).contains(&partitions) {
             let why = format!("{partitions} partitions: a topic has 1 to {TOPIC_PARTITIONS_MAX}");
-            let path = Place::TopicId(name.to_owned()).path();
+            let path = Place::TopicId(self.dir(name)).path();
             self.files.damaged(&path, why, None).await;
             return Ok(Found::Damaged);
         }
@@ -214,7 +227,10 @@ impl TopicFiles {
 
     /// How many partitions a topic of an older volume has: its directories are numbered from 0.
     async fn count_partitions(&self, name: &str) -> Result<u32, OwnedError> {
-        let names = self.files.fresh_list(&layout::topic_dir(name)).await;
+        let names = self
+            .files
+            .fresh_list(&layout::topic_dir(&self.dir(name)))
+            .await;
         let names = names.map_err(OwnedError::NotApplied)?;
         let numbers = names.iter().filter(|entry| entry.is_dir);
         let numbers = numbers.filter_map(|entry| layout::partition_of(&entry.name));
@@ -223,28 +239,29 @@ impl TopicFiles {
 
     /// Makes a topic: its configs, then its identity, which commits it.
     pub(in crate::service::cluster) async fn create(
-        &self,
+        &mut self,
         topic: &Topic,
     ) -> Result<(), OwnedError> {
-        let name = topic.name.to_string();
+        self.dirs.reserve(&topic.name);
+        let dir = self.dir(&topic.name);
         let made = self
             .files
             .volume
-            .create_dir_all(&layout::topic_dir(&name))
+            .create_dir_all(&layout::topic_dir(&dir))
             .await;
         made.map_err(OwnedError::NotApplied)?;
         let config = TopicConfigFile::from_configs(&topic.configs);
-        let path = Place::TopicConfig(name.clone()).path();
+        let path = Place::TopicConfig(dir.clone()).path();
         self.files.replace(&self.claim, &path, &config).await?;
         let file = TopicIdFile {
             topic_id: topic.id,
-            name: Some(name.clone()),
+            name: Some(topic.name.to_string()),
             partitions: Some(topic.partitions()),
             shards: Some(topic.shards.iter().map(|shard| shard.0).collect()),
             deleted: false,
             extra: Extra::new(),
         };
-        let path = Place::TopicId(name).path();
+        let path = Place::TopicId(dir).path();
         self.files.replace(&self.claim, &path, &file).await
     }
 
@@ -254,7 +271,7 @@ impl TopicFiles {
         name: &str,
         configs: &BTreeMap<String, String>,
     ) -> Result<(), OwnedError> {
-        let path = Place::TopicConfig(name.to_owned()).path();
+        let path = Place::TopicConfig(self.dir(name)).path();
         let config = TopicConfigFile::from_configs(configs);
         self.files.replace(&self.claim, &path, &config).await
     }
@@ -265,7 +282,7 @@ impl TopicFiles {
         name: &str,
         shards: &[ShardId],
     ) -> Result<(), OwnedError> {
-        let path = Place::TopicId(name.to_owned()).path();
+        let path = Place::TopicId(self.dir(name)).path();
         let Some(mut file) = self.files.read::<TopicIdFile>(&self.claim, &path).await? else {
             let why = "it is missing, though the topic is served".to_owned();
             return Err(self.files.damaged(&path, why, None).await);
@@ -297,7 +314,7 @@ impl TopicFiles {
         name: &str,
         id: Uuid,
     ) -> Result<(), OwnedError> {
-        let path = Place::TopicId(name.to_owned()).path();
+        let path = Place::TopicId(self.dir(name)).path();
         let tombstone = TopicIdFile::tombstone(id);
         self.files.replace(&self.claim, &path, &tombstone).await
     }

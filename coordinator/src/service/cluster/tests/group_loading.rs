@@ -150,6 +150,13 @@ fn a_group_whose_members_a_restart_forgot_is_not_taken_for_an_empty_one() {
     site.world.pass(Duration::from_secs(1));
     site.world.kill(1);
     site.volume.power_cut(42);
+    // As release 5ce46b4 wrote them.
+    for group in ["g", "back"] {
+        let bytes = &site.files()[&path(group).to_string()];
+        let mut file: serde_json::Value = serde_json::from_slice(bytes).unwrap();
+        file.as_object_mut().unwrap().remove("generation").unwrap();
+        site.put(&path(group), file.to_string().as_bytes());
+    }
     let second = Running::start(&site, 2);
     let topics = [TopicPartitions {
         topic: "a".into(),

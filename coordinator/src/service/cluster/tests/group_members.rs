@@ -116,7 +116,7 @@ impl Running {
 }
 
 #[test]
-fn a_member_is_a_stranger_after_a_crash_also_of_a_group_without_offsets() {
+fn a_member_continues_after_a_crash_until_its_session_ends() {
     let site = site(20);
     let first = Running::start(&site, 1);
     let joined = first.join_alone("g");
@@ -124,33 +124,39 @@ fn a_member_is_a_stranger_after_a_crash_also_of_a_group_without_offsets() {
     let written = file(&site, "g").unwrap();
     assert_eq!(written.protocol_type.as_deref(), Some("consumer"));
     assert_eq!(written.offsets, Some(BTreeMap::new()));
+    let described = first.groups.describe("g").unwrap();
     site.world.kill(1);
     site.volume.power_cut(20);
     let second = Running::start(&site, 2);
     assert_eq!(second.fetch("g"), BTreeMap::new());
-    assert_eq!(second.state("g"), Some("PreparingRebalance"));
-    let unknown = Err(GroupError::UnknownMemberId);
-    assert_eq!(second.commit_as("g", &joined, 5), unknown);
-    assert_eq!(second.groups.heartbeat("g", caller(&joined), 1), unknown);
+    assert_eq!(second.groups.describe("g"), Ok(described));
+    assert_eq!(second.commit_as("g", &joined, 5), Ok(()));
+    assert_eq!(second.groups.heartbeat("g", caller(&joined), 1), Ok(()));
+    site.world.pass(Duration::from_secs(61));
+    assert_eq!(second.state("g"), Some("Empty"));
+    site.world.kill(2);
+    let second = Running::start(&site, 3);
+    assert_eq!(second.fetch("g"), [(0, 5)].into());
+    assert_eq!(second.join_alone("g").generation, 3);
     // A group that never was there is told apart.
     let missing = second.commit_as("h", &joined, 5);
     assert_eq!(missing, Err(GroupError::IllegalGeneration));
 }
 
 #[test]
-fn what_a_static_member_sent_before_a_crash_does_not_fence_it() {
+fn only_a_replaced_static_member_is_fenced_after_a_crash() {
     let site = site(40);
     let first = Running::start(&site, 1);
     let fixed = || Join {
         instance_id: Some("i".into()),
         ..new_member()
     };
-    let before = first.join_as("g", fixed());
-    site.world.pass(Duration::from_secs(1));
+    let replaced = first.join_as("g", fixed());
+    let stored = first.join_as("g", fixed());
+    let never_stored = first.join("g", fixed());
     site.world.kill(1);
     let second = Running::start(&site, 2);
     assert_eq!(second.fetch("g"), BTreeMap::new());
-    let after = second.join_as("g", fixed());
     let commit = |joined: &Joined| {
         let caller = Caller {
             instance_id: Some("i"),
@@ -159,14 +165,15 @@ fn what_a_static_member_sent_before_a_crash_does_not_fence_it() {
         let prepared = second.prepare_as("g", (caller, joined.generation), ("a", 0, 5));
         prepared.map(drop)
     };
-    assert_eq!(commit(&before), Err(GroupError::UnknownMemberId));
-    assert_eq!(commit(&after), Ok(()));
+    assert_eq!(commit(&replaced), Err(GroupError::FencedInstanceId));
+    assert_eq!(commit(&never_stored), Err(GroupError::UnknownMemberId));
+    assert_eq!(commit(&stored), Ok(()));
     second.join_as("g", fixed());
-    assert_eq!(commit(&after), Err(GroupError::FencedInstanceId));
+    assert_eq!(commit(&stored), Err(GroupError::FencedInstanceId));
 }
 
 #[test]
-fn a_group_is_written_once_for_its_members() {
+fn a_group_is_written_once_for_each_generation() {
     let site = site(21);
     let running = Running::start(&site, 1);
     let writes = || {
@@ -177,10 +184,12 @@ fn a_group_is_written_once_for_its_members() {
     let joined = running.join_alone("g");
     assert_eq!(writes(), 1);
     running.leave("g", &joined);
-    let joined = running.join_alone("g");
-    assert_eq!(writes(), 1, "nothing is new");
-    assert_eq!(running.commit_as("g", &joined, 5), Ok(()));
     assert_eq!(writes(), 2);
+    let joined = running.join_alone("g");
+    drop(running.sync("g", &joined));
+    assert_eq!(writes(), 3);
+    assert_eq!(running.commit_as("g", &joined, 5), Ok(()));
+    assert_eq!(writes(), 4);
 }
 
 #[test]
@@ -205,7 +214,7 @@ fn a_group_that_lost_its_members_and_has_no_offsets_is_gone() {
     site.world.kill(1);
     let running = start(2);
     site.world.pass(Duration::from_secs(30));
-    assert_eq!(running.state("g"), Some("PreparingRebalance"));
+    assert_eq!(running.state("g"), Some("Stable"));
     site.world.pass(Duration::from_secs(45));
     assert_eq!(running.state("g"), None);
 }
@@ -416,6 +425,5 @@ fn is_known_after_a_crash(site: &Site, joined: &Joined) {
     site.volume.power_cut(29);
     let second = Running::start(site, 2);
     assert_eq!(second.fetch("g"), BTreeMap::new());
-    let unknown = Err(GroupError::UnknownMemberId);
-    assert_eq!(second.commit_as("g", joined, 5), unknown);
+    assert_eq!(second.commit_as("g", joined, 5), Ok(()));
 }

@@ -94,9 +94,9 @@ fn bad_requests_are_told_why() {
         ("", 1, TopicError::InvalidName(NameError::Empty)),
         ("..", 1, TopicError::InvalidName(NameError::Dots)),
         (
-            "__cluster",
+            "__consumer_offsets",
             1,
-            TopicError::InvalidName(NameError::Reserved(name("__cluster"))),
+            TopicError::InvalidName(NameError::Reserved(name("__consumer_offsets"))),
         ),
         ("a.b", 1, TopicError::AlreadyExists { name: name("a.b") }),
         (

@@ -1,0 +1,133 @@
+//! The last completed generation of a group, which the next coordinator continues with.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::member::Member;
+use super::{ClassicGroup, ClassicState, Join, MemberId, Protocol};
+use crate::machine::group::Now;
+
+/// The most bytes that members may take in the group's file. A larger group is stored without
+/// them, and its members rejoin after a restart.
+const STORED_BYTES_MAX: usize = 16 << 20;
+
+/// A generation with its assignments, or one without members.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Generation {
+    pub(crate) number: i32,
+    pub(crate) protocol_name: Option<Arc<str>>,
+    pub(crate) leader: Option<Arc<str>>,
+    pub(crate) members: Vec<StoredMember>,
+}
+
+/// A member of a [`Generation`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct StoredMember {
+    pub(crate) id: Arc<str>,
+    pub(crate) instance_id: Option<Arc<str>>,
+    /// The member id that this static member replaced, which stays fenced.
+    pub(crate) replaced_id: Option<Arc<str>>,
+    pub(crate) client_id: Arc<str>,
+    pub(crate) client_host: Arc<str>,
+    pub(crate) session_timeout_ms: u32,
+    pub(crate) rebalance_timeout_ms: u32,
+    /// Its metadata for the group's protocol.
+    pub(crate) metadata: Bytes,
+    pub(crate) assignment: Bytes,
+}
+
+impl StoredMember {
+    /// An upper bound of its size in JSON: six bytes for an escape, and Base64.
+    fn bytes(&self) -> usize {
+        let ids = [&self.instance_id, &self.replaced_id].into_iter().flatten();
+        let texts = ids.chain([&self.id, &self.client_id, &self.client_host]);
+        let texts: usize = texts.map(|text| text.len()).sum();
+        256 + 6 * texts + (self.metadata.len() + self.assignment.len()) * 4 / 3
+    }
+}
+
+impl ClassicGroup {
+    /// The generation to store; `None` before the first one completes.
+    pub(crate) fn completed(&self) -> Option<&Arc<Generation>> {
+        self.completed.as_ref()
+    }
+
+    /// Takes the current generation as the completed one. The group is Stable or Empty.
+    pub(super) fn complete(&mut self) {
+        let members = self.members.iter().map(|member| StoredMember {
+            id: member.id.0.clone(),
+            instance_id: member.instance_id.clone(),
+            replaced_id: member.replaced.clone().map(|id| id.0),
+            client_id: member.client_id.clone(),
+            client_host: member.client_host.clone(),
+            session_timeout_ms: member.session_timeout_ms,
+            rebalance_timeout_ms: member.rebalance_timeout_ms,
+            metadata: member.metadata(self.protocol_name.as_deref()),
+            assignment: member.assignment().clone(),
+        });
+        let mut members: Vec<_> = members.collect();
+        if members.iter().map(StoredMember::bytes).sum::<usize>() > STORED_BYTES_MAX {
+            members = Vec::new();
+        }
+        self.completed = Some(Arc::new(Generation {
+            number: self.generation,
+            protocol_name: self.protocol_name.clone(),
+            leader: self.leader.clone().map(|id| id.0),
+            members,
+        }));
+    }
+
+    /// Continues a stored generation in a group that is new. Each member gets a whole session
+    /// timeout. With `empty_since_ms` the group has been empty since then.
+    pub(crate) fn restore(
+        &mut self,
+        stored: &Arc<Generation>,
+        protocol_type: &Arc<str>,
+        empty_since_ms: Option<i64>,
+        now: Now,
+    ) {
+        if let Some(since_ms) = empty_since_ms {
+            self.since_ms = since_ms;
+        } else if let (Some(name), false) = (&stored.protocol_name, stored.members.is_empty()) {
+            self.state = ClassicState::Stable;
+            self.protocol_name = Some(name.clone());
+            self.leader = stored.leader.clone().map(MemberId);
+            for member in &stored.members {
+                self.restore_member(member, protocol_type, name);
+                self.restart_session(&member.id, now);
+            }
+        } else {
+            // Its members were too large to store.
+            return;
+        }
+        self.generation = stored.number;
+        self.protocol_type = Some(protocol_type.clone());
+        self.subscribed = self.subscribed_topics();
+        self.completed = Some(stored.clone());
+    }
+
+    fn restore_member(&mut self, stored: &StoredMember, protocol_type: &Arc<str>, name: &Arc<str>) {
+        let join = Join {
+            member_id: stored.id.clone(),
+            instance_id: stored.instance_id.clone(),
+            client_id: stored.client_id.clone(),
+            client_host: stored.client_host.clone(),
+            session_timeout_ms: stored.session_timeout_ms,
+            rebalance_timeout_ms: stored.rebalance_timeout_ms,
+            protocol_type: protocol_type.clone(),
+            protocols: vec![Protocol {
+                name: name.clone(),
+                metadata: stored.metadata.clone(),
+            }],
+            requires_member_id: false,
+            supports_skip_assignment: false,
+            reason: None,
+        };
+        let mut member = Member::new(MemberId(stored.id.clone()), &join);
+        member.is_new = false;
+        member.replaced = stored.replaced_id.clone().map(MemberId);
+        self.members.insert(member);
+        self.members.assign(&stored.id, stored.assignment.clone());
+    }
+}

@@ -1,0 +1,86 @@
+//! Which directory of the volume holds a topic's files.
+//!
+//! It is the topic's name if that is free on a file system that ignores case, and otherwise the
+//! name with the first free suffix `+1`, `+2` and so on. No topic name contains `+`. A directory
+//! outlives its topic, and a later topic of the same name uses it again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::topic_name;
+use crate::volume::layout;
+
+/// Topic directories, by topic name.
+#[derive(Debug, Default)]
+pub(super) struct TopicDirs {
+    /// Topics whose directory is their name.
+    plain: BTreeSet<String>,
+    suffixed: Suffixed,
+    /// Every name below the root, in lower case.
+    taken: BTreeSet<String>,
+}
+
+/// The directories that are not the name of their topic. Clones share them.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Suffixed(Arc<BTreeMap<String, String>>);
+
+impl Suffixed {
+    /// The directory of a topic.
+    pub(super) fn dir<'a>(&'a self, topic: &'a str) -> &'a str {
+        self.0.get(topic).map_or(topic, String::as_str)
+    }
+}
+
+/// The topic that a directory would belong to.
+pub(super) fn topic_of(dir: &str) -> Option<&str> {
+    let topic = match dir.split_once('+') {
+        Some((topic, number)) => number.parse::<u32>().ok().map(|_| topic)?,
+        None => dir,
+    };
+    (!layout::is_reserved(dir) && topic_name::validate(topic).is_ok()).then_some(topic)
+}
+
+impl TopicDirs {
+    /// Records a name below the root: the directory of `topic`, or anything else.
+    pub(super) fn found(&mut self, name: &str, topic: Option<&str>) {
+        self.taken.insert(name.to_ascii_lowercase());
+        match topic {
+            Some(topic) if topic == name => drop(self.plain.insert(topic.to_owned())),
+            Some(topic) => {
+                Arc::make_mut(&mut self.suffixed.0).insert(topic.to_owned(), name.to_owned());
+            }
+            None => {}
+        }
+    }
+
+    /// Chooses a directory for a topic, unless it has one.
+    pub(super) fn reserve(&mut self, topic: &str) {
+        if self.plain.contains(topic) || self.suffixed.0.contains_key(topic) {
+            return;
+        }
+        let is_free = |dir: &str| {
+            let lower = dir.to_ascii_lowercase();
+            !(self.taken.contains(&lower) || layout::is_reserved(&lower) || layout::is_foreign(dir))
+        };
+        let mut dir = topic.to_owned();
+        if !is_free(&dir) {
+            let mut suffixed = (1..=u32::MAX).map(|number| format!("{topic}+{number}"));
+            let free = suffixed.find(|dir| !self.taken.contains(&dir.to_ascii_lowercase()));
+            dir = free.unwrap_or(dir);
+        }
+        self.found(&dir, Some(topic));
+    }
+
+    /// Every topic name that has a directory.
+    pub(super) fn topics(&self) -> BTreeSet<String> {
+        self.plain
+            .iter()
+            .chain(self.suffixed.0.keys())
+            .cloned()
+            .collect()
+    }
+
+    pub(super) fn suffixed(&self) -> &Suffixed {
+        &self.suffixed
+    }
+}
