@@ -27,8 +27,8 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::{FromRef, State};
-use axum::http::Uri;
-use axum::http::header::CONTENT_TYPE;
+use axum::http::header::{ACCEPT, CONTENT_TYPE};
+use axum::http::{HeaderMap, Uri};
 use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -156,11 +156,24 @@ fn bounded(listener: TcpListener, sleep: Sleep) -> io::Result<Bounded> {
     Ok(Bounded::new(listener, sleep))
 }
 
-async fn metrics(State(views): State<Arc<dyn Views>>, uri: Uri) -> Result<Response, Problem> {
+/// The text is valid in both formats; `Accept` decides which one it is declared as.
+async fn metrics(
+    State(views): State<Arc<dyn Views>>,
+    uri: Uri,
+    headers: HeaderMap,
+) -> Result<Response, Problem> {
+    const CLASSIC: &str = "text/plain; version=0.0.4; charset=utf-8";
     const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     query::Params::read(&uri, &[])?;
     let text = views.metrics().map_err(Problem::internal)?;
-    Ok(([(CONTENT_TYPE, OPEN_METRICS)], text).into_response())
+    let accept = headers.get(ACCEPT).and_then(|value| value.to_str().ok());
+    let classic = |accept: &str| accept.contains("text/plain") && !accept.contains("openmetrics");
+    let format = if accept.is_some_and(classic) {
+        CLASSIC
+    } else {
+        OPEN_METRICS
+    };
+    Ok(([(CONTENT_TYPE, format)], text).into_response())
 }
 
 #[cfg(test)]

@@ -77,6 +77,21 @@ async fn a_healthy_process_says_so() {
 }
 
 #[tokio::test]
+async fn metrics_have_the_format_that_the_scraper_accepts() {
+    let both = "application/openmetrics-text;q=0.5,text/plain;q=0.4";
+    for (accept, format) in [
+        ("text/plain;version=0.0.4", "text/plain; version=0.0.4"),
+        (both, "application/openmetrics-text"),
+    ] {
+        let request = Request::get("/metrics").header(ACCEPT, accept);
+        let router = router(parts(Arc::new(Double { damaged: false })));
+        let response = router.oneshot(request.body(Body::empty()).unwrap());
+        let headers = response.await.unwrap().into_parts().0.headers;
+        assert!(headers[CONTENT_TYPE].to_str().unwrap().starts_with(format));
+    }
+}
+
+#[tokio::test]
 async fn an_unhealthy_one_says_why() {
     for (path, expected, detail) in [
         ("/livez", 503, "no progress for 7 s"),
