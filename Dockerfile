@@ -24,4 +24,5 @@ CMD ["/etc/kafka/docker/run"]
 FROM runtime
 USER fencepost
 ENTRYPOINT ["fencepost"]
-CMD ["serve", "--data-dir", "/var/lib/fencepost", "--override", "listeners=PLAINTEXT://0.0.0.0:9092", "--override", "advertised.listeners=PLAINTEXT://localhost:9092"]
+# KAFKA_* variables override a --default.
+CMD ["serve", "--data-dir", "/var/lib/fencepost", "--default", "listeners=PLAINTEXT://0.0.0.0:9092", "--default", "advertised.listeners=PLAINTEXT://localhost:9092"]

@@ -5,11 +5,11 @@ services:
       - serve
       - --data-dir
       - /var/lib/fencepost
-      - --override
+      - --default
       - listeners=PLAINTEXT://0.0.0.0:9092
       # What clients are told: right for those on this machine. Other services need a listener of their
       # own: README, "In a container".
-      - --override
+      - --default
       - advertised.listeners=PLAINTEXT://localhost:9092
     ports:
       - "9092:9092"

@@ -365,14 +365,22 @@ async fn start_node(
             config.broker.txns.version.into(),
         )]),
     };
-    ClusterNode::start(
-        env.clone(),
-        outside.volume,
-        outside.host,
-        outside.identity,
-        node,
-    )
-    .await
+    let wanted = config.broker.settings.configured("cluster.id");
+    let wanted = wanted.filter(|id| !id.is_empty());
+    let Outside {
+        volume,
+        host,
+        identity,
+        ..
+    } = outside;
+    let new_id = wanted.map(str::to_owned);
+    let node =
+        ClusterNode::start_with_id(env.clone(), volume, host, identity, node, new_id).await?;
+    let actual = node.view().cluster_id.clone();
+    if wanted.is_some_and(|wanted| *wanted != *actual) {
+        tracing::warn!(wanted, %actual, "cluster.id has no effect: the volume already has an id");
+    }
+    Ok(node)
 }
 
 fn registered(listener: &NamedListener) -> Listener {

@@ -369,7 +369,10 @@ fn bind(listeners: &[ListenerConfig]) -> Result<(Vec<Listener>, Vec<NamedListene
     let mut sockets = Vec::new();
     let mut named = Vec::new();
     for listener in listeners {
-        let socket = bind_one(listener).map_err(|source| StartError::Bind {
+        let port = listener.bind.port;
+        let sharing = listeners.iter().filter(|other| other.bind.port == port);
+        let shares_port = port != 0 && sharing.count() > 1;
+        let socket = bind_one(listener, shares_port).map_err(|source| StartError::Bind {
             key: "listeners",
             address: format!("{}:{}", listener.bind.host, listener.bind.port),
             source,
@@ -388,10 +391,10 @@ fn bind(listeners: &[ListenerConfig]) -> Result<(Vec<Listener>, Vec<NamedListene
     Ok((sockets, named))
 }
 
-fn bind_one(listener: &ListenerConfig) -> io::Result<Listener> {
+fn bind_one(listener: &ListenerConfig, shares_port: bool) -> io::Result<Listener> {
     let mut failed = io::Error::from(io::ErrorKind::NotFound);
     for address in listener.bind.bind_addresses()? {
-        match Listener::bind(address) {
+        match Listener::bind_family(address, shares_port) {
             Ok(socket) => return Ok(socket),
             Err(error) => failed = error,
         }

@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
-use coordinator::service::cluster::{BrokerConfigs, Configs, Levels};
+use coordinator::service::cluster::{BrokerConfigs, CONFIGS_LEN_MAX, Configs, Levels};
+use store_adapter::compression::Compression;
 use uuid::Uuid;
 
-use super::{Broker, BrokerConfig, TopicError};
+use super::{Broker, BrokerConfig, CatalogueTopic, TopicError};
+use crate::config::topic_config::keys::{find, find_dynamic};
 use crate::config::topic_config::{self, Applied};
 use crate::partition::validate::TopicRules;
 use crate::protocol::features::{Features, transaction_version};
@@ -18,6 +20,8 @@ pub(super) struct TopicDefaults {
     pub(super) refused: Vec<String>,
     /// What was set of brokers while they ran.
     pub(super) configs: Arc<BrokerConfigs>,
+    /// Those of them that apply to this broker.
+    pub(super) own: Configs,
 }
 
 impl TopicDefaults {
@@ -27,12 +31,20 @@ impl TopicDefaults {
         Self {
             rules,
             refused,
+            own: own(id, &configs),
             configs,
         }
     }
 
-    /// Tells the log what is not in force.
-    pub(super) fn tell(&self) {
+    /// Logs invalid configs, and those without effect that `before` did not have.
+    pub(super) fn tell(&self, before: &Self) {
+        for (config, value) in &self.own {
+            let key = find_dynamic(config);
+            let no_effect = key.is_none_or(|key| topic_config::has_no_effect(key, value));
+            if no_effect && !before.own.contains_key(config) {
+                tracing::warn!(config, "dynamic broker config is stored but has no effect");
+            }
+        }
         for why in &self.refused {
             tracing::error!(why, "{BROKER_KEPT}");
         }
@@ -43,18 +55,22 @@ impl TopicDefaults {
 pub(super) const BROKER_KEPT: &str = "a stored config of the broker is not in force: no record of \
      any topic is deleted or compacted until it is altered";
 
-/// What was set of the broker is over what was set of all.
 fn applied(config: &BrokerConfig, id: i32, configs: &BrokerConfigs) -> Applied {
+    topic_config::applied_to_broker(&config.topic_defaults, &own(id, configs))
+}
+
+/// The configs of one broker, over those of all brokers.
+fn own(id: i32, configs: &BrokerConfigs) -> Configs {
     let mut both = configs.get("").cloned().unwrap_or_default();
     both.extend(configs.get(&id.to_string()).cloned().unwrap_or_default());
-    topic_config::applied_to_broker(&config.topic_defaults, &both)
+    both
 }
 
 impl Broker {
     /// Whether a topic could have these configs.
     ///
     /// # Errors
-    /// [`TopicError::InvalidConfig`] for the first that is not valid or has no mechanism.
+    /// [`TopicError::InvalidConfig`] for the first that is unknown or invalid.
     pub(crate) fn check_topic_configs(&self, configs: &Configs) -> Result<(), TopicError> {
         topic_config::rules(&self.topic_defaults().rules, configs).map(|_| ())
     }
@@ -100,6 +116,11 @@ impl Broker {
         };
         let current = before.get(&name).cloned().unwrap_or_default();
         let configs = change(&current)?;
+        let sizes = configs.iter().map(|(key, value)| key.len() + value.len());
+        if sizes.sum::<usize>() > CONFIGS_LEN_MAX {
+            let why = format!("the configs of a broker must not exceed {CONFIGS_LEN_MAX} bytes");
+            return Err(TopicError::NotDynamic(why));
+        }
         // By themselves: what is over them may hide what is wrong with them.
         let alone = |configs| topic_config::applied_to_broker(&self.config.topic_defaults, configs);
         let mut after = BrokerConfigs::clone(&before);
@@ -135,6 +156,11 @@ impl Broker {
         Ok(())
     }
 
+    /// The controller epoch, and the version of the assignment.
+    pub(crate) fn assignment_version(&self) -> (u64, u64) {
+        self.catalogue.assignment_version()
+    }
+
     /// The features that the cluster offers, and their levels.
     pub fn features(&self) -> Features {
         Features::of(&self.catalogue.features())
@@ -146,6 +172,27 @@ impl Broker {
         self.catalogue.finalize(levels).await?;
         self.follow_features();
         Ok(())
+    }
+
+    /// The codec in which a topic with these configs stores batches.
+    pub(super) fn compression(&self, configs: &Configs) -> Option<Compression> {
+        let defaults = self.topic_defaults();
+        topic_config::compression(|name| {
+            let dynamic = configs.get(name).or_else(|| defaults.own.get(name));
+            let started = || self.config.settings.configured(name);
+            dynamic.map(String::as_str).or_else(started)
+        })
+    }
+
+    /// Logs each topic config without effect once, with the first topic that has it.
+    pub(super) fn warn_of_no_effect(&self, topic: &CatalogueTopic) {
+        for (config, value) in &topic.configs {
+            let key = find(config).filter(|key| topic_config::has_no_effect(key, value));
+            if key.is_some_and(|key| self.hosted.warned.lock().insert(key.name)) {
+                let topic = topic.name.as_str();
+                tracing::warn!(topic, config, "topic config is stored but has no effect");
+            }
+        }
     }
 
     /// What topics have that set nothing of their own.
@@ -166,7 +213,7 @@ impl Broker {
             return;
         }
         let defaults = TopicDefaults::new(&self.config, self.id.0, configs);
-        defaults.tell();
+        defaults.tell(&self.topic_defaults());
         *self.topic_defaults.write() = Arc::new(defaults);
         for topic in self.catalogue.topics() {
             if self.topic_by_id(topic.id).is_some() {

@@ -75,6 +75,10 @@ pub trait Catalogue: Send + Sync + Debug + 'static {
     fn is_damaged(&self, name: &str) -> bool;
     /// The shards of the store that this broker owns, in order, with the epochs to open them with.
     fn shards(&self) -> Vec<(ShardId, OwnerEpoch)>;
+    /// The controller epoch, and the version of the assignment.
+    fn assignment_version(&self) -> (u64, u64) {
+        (0, 0)
+    }
     /// Yields whenever topics may have changed since the last item.
     fn changes(&self) -> BoxStream<'static, ()>;
 }

@@ -7,6 +7,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use kafka_protocol::protocol::StrBytes;
 use parking_lot::RwLock;
+use store_adapter::compression::Compression;
 use store_adapter::ids::{LogId, ShardId};
 use store_adapter::runtime::BoxFuture;
 use store_adapter::store::StoreError;
@@ -46,6 +47,8 @@ pub struct HostedTopic {
     pub configs: BTreeMap<String, String>,
     /// What its batches must be like.
     pub rules: TopicRules,
+    /// The codec of its stored batches; `None` keeps the producer's.
+    pub(crate) compression: Option<Compression>,
     /// Why some of the configs are not in force.
     pub(super) refused: Vec<String>,
     /// Whether all that was set of the broker is in force.
@@ -96,6 +99,8 @@ struct Topics {
 pub(super) struct Hosted {
     topics: RwLock<Topics>,
     lanes: parking_lot::Mutex<BTreeMap<ShardId, Lane>>,
+    /// Topic configs that were logged as having no effect.
+    pub(super) warned: parking_lot::Mutex<BTreeSet<&'static str>>,
     /// Creation, change and deletion, one at a time.
     pub(super) changing: tokio::sync::Mutex<()>,
 }
@@ -327,12 +332,15 @@ impl Broker {
             let topic = topic.name.as_str();
             tracing::error!(topic, why, "{KEPT}");
         }
+        self.warn_of_no_effect(&topic);
+        let compression = self.compression(&topic.configs);
         let (partitions, shards) = partitions.into_iter().unzip();
         self.hosted.insert(HostedTopic {
             name: StrBytes::from_string(topic.name),
             id: topic.id,
             configs: topic.configs,
             rules,
+            compression,
             refused,
             defaults_apply: defaults.refused.is_empty(),
             partitions,

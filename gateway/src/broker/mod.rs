@@ -152,7 +152,8 @@ impl Broker {
             .collect();
         let set = parts.catalogue.broker_configs();
         let topic_defaults = TopicDefaults::new(&parts.config, parts.id.0, set);
-        topic_defaults.tell();
+        topic_defaults.tell(&TopicDefaults::default());
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let broker = Arc::new(Self {
             topic_defaults: RwLock::new(Arc::new(topic_defaults)),
             sessions: Mutex::new(FetchSessions::new(parts.config.fetch_session_slots)),
@@ -180,7 +181,7 @@ impl Broker {
             refusals: Arc::default(),
             compactions: Arc::default(),
             repair: Arc::default(),
-            unpacking: Arc::new(Semaphore::new(UNPACKING_MAX)),
+            unpacking: Arc::new(Semaphore::new(cores.clamp(UNPACKING_MAX, 16))),
         });
         broker.host_catalogue().await;
         broker.start_following();

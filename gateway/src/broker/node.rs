@@ -137,6 +137,11 @@ impl Catalogue for NodeCatalogue {
         Box::pin(async move { Ok(self.0.delete_topic(id).await?) })
     }
 
+    fn assignment_version(&self) -> (u64, u64) {
+        let assignment = &self.0.view().assignment;
+        (assignment.controller_epoch, assignment.version)
+    }
+
     fn features(&self) -> Arc<FinalizedFeatures> {
         self.0.view().features.clone()
     }

@@ -127,7 +127,6 @@ mod tests {
             ("log.cleaner.min.compaction.lag.ms", "-1"),
             ("log.cleaner.max.compaction.lag.ms", "0"),
             ("log.cleaner.delete.retention.ms", "-1"),
-            ("log.cleaner.dedupe.buffer.size", "1000"),
             ("log.cleaner.io.max.bytes.per.second", "0"),
             ("log.cleaner.io.max.bytes.per.second", "NaN"),
             ("log.cleanup.policy", "sweep"),

@@ -1,7 +1,6 @@
 //! Families of Kafka's keys that have no effect here, and reasons that several keys share.
 
 pub(super) const NO_THREADS: &str = "there is one worker a core";
-pub(super) const NO_RECOMPRESSION: &str = "batches are kept as they were sent";
 const OWN_FILES: &str = "it is about Kafka's own log files";
 pub(super) const NO_CLASSES: &str = "there are no Java classes to load";
 pub(super) const PLAINTEXT: &str = "only plaintext listeners are served";

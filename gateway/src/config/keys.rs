@@ -3,9 +3,11 @@
 //! Kafka's keys keep Kafka's names, and its defaults unless the row says otherwise.
 
 mod compaction;
+mod compression;
 mod groups;
 pub mod kafka;
 mod lookup;
+pub(crate) mod ranges;
 mod retention;
 mod txns;
 mod unused;
@@ -40,6 +42,7 @@ impl Kind {
     /// What is allowed, for messages and the docs.
     pub fn allowed(self) -> String {
         match self {
+            Self::Int { min, max } if min == max => min.to_string(),
             Self::Int { min, max } => format!("a whole number from {min} to {max}"),
             Self::Ratio => "a number from 0 to 1".to_owned(),
             Self::Rate => "a number from 1 on".to_owned(),
@@ -118,6 +121,7 @@ const fn ignored(name: &'static str, why: &'static str) -> Key {
 pub fn all() -> impl Iterator<Item = &'static Key> {
     let tables = [
         KEYS,
+        compression::KEYS,
         retention::KEYS,
         compaction::KEYS,
         groups::KEYS,
@@ -137,6 +141,13 @@ const KEYS: &[Key] = &[
             "This broker's number. Producer ids begin with it, hence the limit.",
         )
     },
+    used(
+        "cluster.id",
+        Kind::Text,
+        "",
+        "The id of a new cluster; a random one by default. An existing volume keeps its id. The \
+         environment variable `CLUSTER_ID` sets it too.",
+    ),
     used(
         "listeners",
         Kind::Text,
@@ -164,6 +175,12 @@ const KEYS: &[Key] = &[
         "Listeners named here are left out: the controller has none of its own.",
     ),
     used(
+        "config.providers",
+        Kind::Text,
+        "",
+        "Names of config providers, each with a `config.providers.NAME.class`.",
+    ),
+    used(
         "admin.listen",
         Kind::Text,
         "127.0.0.1:9644",
@@ -187,8 +204,8 @@ const KEYS: &[Key] = &[
             "log.dirs",
             Kind::Text,
             "data",
-            "The volume: journals and coordinator files. One directory. Kafka's own default is \
-             /tmp/kafka-logs.",
+            "The volume: journals and coordinator files. Of several directories only the first \
+             is used. Kafka's own default is /tmp/kafka-logs.",
         )
     },
     used(
@@ -263,14 +280,6 @@ const KEYS: &[Key] = &[
         "1048588",
         "Largest batch, as sent, with its header.",
     ),
-    used(
-        "validate",
-        Kind::Choice(&["header", "full"]),
-        "header",
-        "How compressed batches are judged: by their header and first bytes, or unpacked (at most \
-         64 MiB each) and record by record, as Kafka does: 1 MiB of a request at once, what is \
-         more two batches at a time. Uncompressed ones are always walked. (A key of this broker.)",
-    ),
     Key {
         aliases: &["message.timestamp.type"],
         ..used(
@@ -304,12 +313,6 @@ const KEYS: &[Key] = &[
             "How far a producer's timestamp may lie in the future.",
         )
     },
-    used(
-        "compression.type",
-        Kind::Choice(&["producer"]),
-        "producer",
-        "Batches are kept as they were sent.",
-    ),
     used(
         "producer.id.expiration.ms",
         MILLIS,
@@ -347,8 +350,8 @@ const KEYS: &[Key] = &[
             max: 104_857_600,
         },
         "104857600",
-        "Largest request; for all but Produce the limit is 8 MiB. Kafka allows more than its \
-         default, this broker does not.",
+        "Largest request; for all but Produce the limit is 8 MiB. A larger value, which Kafka \
+         allows, counts as the default.",
     ),
     used(
         "socket.send.buffer.bytes",

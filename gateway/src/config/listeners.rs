@@ -1,6 +1,7 @@
 //! `listeners` and `advertised.listeners`, as Kafka reads them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 use super::settings::{ConfigError, Settings};
 
@@ -84,6 +85,32 @@ pub(super) fn judged(
         }
     }
     (listeners, wrong)
+}
+
+/// `listeners` for a configuration that advertises names which the default listeners lack: every
+/// address, with the advertised ports, as in Confluent's image. A name that is advertised on
+/// loopback gets the host of the default listener, so that it is not opened to a network unasked.
+pub(super) fn derived(settings: &Settings) -> Option<String> {
+    let dropped = names(&settings.get("controller.listener.names").value);
+    let bound = endpoints(settings, "listeners", &dropped).ok()?;
+    let advertised = endpoints(settings, "advertised.listeners", &dropped).ok()?;
+    let is_bound = |name: &String| bound.iter().any(|(known, _)| known == name);
+    if advertised.iter().all(|(name, _)| is_bound(name)) {
+        return None;
+    }
+    let default = &bound.first()?.1;
+    let derived = advertised.iter().map(|(name, Endpoint { host, port })| {
+        let address = host.parse::<IpAddr>();
+        if host.eq_ignore_ascii_case("localhost") || address.is_ok_and(|ip| ip.is_loopback()) {
+            match &default.host {
+                host if host.contains(':') => format!("{name}://[{host}]:{port}"),
+                host => format!("{name}://{host}:{port}"),
+            }
+        } else {
+            format!("{name}://:{port}")
+        }
+    });
+    Some(derived.collect::<Vec<_>>().join(","))
 }
 
 /// What was read; nothing of it where that went wrong.
@@ -175,9 +202,12 @@ fn endpoint(item: &str) -> Option<(String, Endpoint)> {
 }
 
 fn check_ports(settings: &Settings, bound: &[(String, Endpoint)]) -> Result<(), ConfigError> {
-    let mut ports = BTreeSet::new();
+    let mut taken = BTreeSet::new();
     for (_, endpoint) in bound {
-        if endpoint.port != 0 && !ports.insert(endpoint.port) {
+        // As in Kafka, an IPv4 and an IPv6 address may share a port. A host name may be either.
+        let is_v4 = endpoint.host.parse().ok().map(|ip: IpAddr| ip.is_ipv4());
+        let mut families = [true, false].into_iter().filter(|v4| is_v4 != Some(!v4));
+        if endpoint.port != 0 && !families.all(|v4| taken.insert((endpoint.port, v4))) {
             let allowed = format!("each port once; {} comes twice", endpoint.port);
             return Err(settings.refuse("listeners", allowed));
         }

@@ -10,11 +10,14 @@ pub mod docs;
 mod ignored;
 pub mod keys;
 mod listeners;
+mod properties;
+mod providers;
 mod retention;
 mod rules;
 mod services;
 mod settings;
 mod sources;
+mod text;
 pub mod topic_config;
 
 use std::io;
@@ -36,6 +39,7 @@ pub use self::services::{BrokerConfig, CleanerConfig, Limits, StoreKind};
 pub(crate) use self::settings::check_value;
 pub use self::settings::{ConfigError, Origin, Setting, Settings, Unuse, Unused};
 pub use self::sources::{FileForm, read_environment, read_file};
+pub use self::text::read_text;
 
 /// How log lines look.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -101,6 +105,10 @@ impl Config {
     pub fn new(settings: &Settings) -> Result<Self, ConfigError> {
         settings.check()?;
         let millis = |key| settings.number(key).map(Duration::from_millis);
+        let cluster_id = settings.get("cluster.id").value;
+        if cluster_id.len() > 255 || cluster_id.contains(char::is_control) {
+            return Err(settings.refuse("cluster.id", "at most 255 printable characters"));
+        }
         let (store, data_dir) = store(settings)?;
         let admin_token = admin_token(settings)?;
         let broker = broker(settings, log_dir(&store, &data_dir))?;
@@ -278,7 +286,7 @@ fn groups(settings: &Settings) -> Result<GroupConfig, ConfigError> {
 
 fn store(settings: &Settings) -> Result<(StoreKind, PathBuf), ConfigError> {
     let dirs = settings.get("log.dirs").value;
-    if dirs.is_empty() || dirs.contains(',') {
+    if dirs.is_empty() {
         return Err(settings.refuse("log.dirs", "one directory"));
     }
     let url = settings.get("store").value;
@@ -326,7 +334,7 @@ fn log_dir(store: &StoreKind, data_dir: &Path) -> String {
 /// A budget in bytes; -1 is its default.
 fn queued_bytes(settings: &Settings, key: &str) -> Result<usize, ConfigError> {
     let bytes = match settings.number::<i64>(key)? {
-        -1 => keys::find(key).and_then(|key| key.default.parse().ok()),
+        -1 | 0 => keys::find(key).and_then(|key| key.default.parse().ok()),
         bytes if bytes < 1 << 20 => None,
         bytes => usize::try_from(bytes).ok(),
     };
@@ -340,7 +348,7 @@ fn admin_token(settings: &Settings) -> Result<Option<admin_api::Token>, ConfigEr
     if path.is_empty() {
         return Ok(None);
     }
-    let text = std::fs::read_to_string(&path)
+    let text = read_text(Path::new(&path), 1)
         .map_err(|error| refuse(format!("a file with a token ({error})")))?;
     let token = admin_api::Token::new(&text);
     token

@@ -111,7 +111,6 @@ mod tests {
         for (name, value) in [
             ("log.retention.ms", "0"),
             ("log.retention.minutes", "0"),
-            ("log.retention.hours", "-2"),
             ("log.retention.check.interval.ms", "0"),
             ("log.segment.bytes", "1048575"),
             ("log.roll.ms", "0"),

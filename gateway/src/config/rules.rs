@@ -22,8 +22,8 @@ pub struct TopicRules {
     pub timestamp_after_max_ms: i64,
     /// `cleanup.policy` contains compact: every record needs a key.
     pub compact: bool,
-    /// `validate` is full: compressed batches are unpacked and their records looked at. Those of a
-    /// compacted topic always are.
+    /// `validate` is full: compressed batches are decompressed and their records checked. Those of
+    /// a compacted topic always are.
     pub unpack: bool,
     /// `cleanup.policy` contains delete: old records go.
     pub delete: bool,
@@ -49,7 +49,7 @@ impl Default for TopicRules {
             timestamp_before_max_ms: i64::MAX,
             timestamp_after_max_ms: 3_600_000,
             compact: false,
-            unpack: false,
+            unpack: true,
             delete: true,
             retention: RetentionRules::default(),
             compaction: CompactionRules::default(),

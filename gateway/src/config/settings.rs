@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::keys::{self, Key, Kind};
+use super::keys::{self, Key, Kind, kafka, ranges};
+use super::listeners;
+use super::providers::{self, Providers};
+use super::topic_config::keys::ConfigType;
 
 /// Where a value came from.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,6 +24,14 @@ pub enum Origin {
 }
 
 impl Origin {
+    /// The flag that replaces a default. Every other source overrides it.
+    pub const DEFAULT_FLAG: Self = Self::Flag("--default");
+
+    /// Whether the value is a default: of the table of keys, or of [`Origin::DEFAULT_FLAG`].
+    pub(super) fn is_default(&self) -> bool {
+        matches!(*self, Self::Default) || *self == Self::DEFAULT_FLAG
+    }
+
     /// Whether neither of the two has precedence over the other.
     fn is_beside(&self, other: &Self) -> bool {
         match (self, other) {
@@ -126,15 +137,24 @@ pub enum ConfigError {
     Strict(String),
 }
 
+/// Completes "ignored because" for a value that only Kafka supports.
+const NEAREST_APPLIES: &str = "that value is not supported; the nearest supported one applies";
+
 /// Every value that was given, by key; a later layer wins.
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
     given: BTreeMap<&'static str, Setting>,
     /// By which of its names a key was given.
     named: BTreeMap<&'static str, String>,
-    /// Two names of a key that say different things in one place.
+    /// Two names of a key that disagree in one source, and placeholders without a value.
     conflicts: Vec<ConfigError>,
     unused: Vec<Unused>,
+    /// Values of Kafka's keys that have no effect, for DescribeConfigs. Never a password.
+    ignored: BTreeMap<&'static str, Setting>,
+    /// Values that another one overrides.
+    shadowed: Vec<(&'static str, Setting)>,
+    /// `config.providers` and the keys below it.
+    providers: BTreeMap<String, String>,
     warnings: Vec<String>,
 }
 
@@ -142,14 +162,88 @@ impl Settings {
     /// Sets a value over what was set before. Keys that have no effect or are not known become
     /// warnings.
     pub fn set(&mut self, name: &str, value: &str, origin: Origin) {
-        match keys::find(name) {
-            Some(key) if keys::ignored_because(name).is_none() => {
-                let value = value.trim().to_owned();
-                self.note_conflict(key, name, &value, &origin);
-                self.named.insert(key.name, name.to_owned());
-                self.given.insert(key.name, Setting { value, origin });
+        let value = value.trim();
+        if name.starts_with(providers::PREFIX) {
+            self.providers.insert(name.to_owned(), value.to_owned());
+            if name != providers::PREFIX {
+                return;
             }
-            _ => self.warn(name, &origin),
+        }
+        let ignored = keys::ignored_because(name);
+        if let (Some(key), None) = (keys::find(name), ignored) {
+            return self.set_used(key, name, value, origin);
+        }
+        let why = ignored.map_or_else(|| Unuse::Unknown(keys::closest(name)), Unuse::Ignored);
+        self.warn(name, &origin, why);
+        if let Some(key) = kafka::find(name).filter(|key| key.config_type != ConfigType::Password) {
+            let value = value.to_owned();
+            self.ignored.insert(key.name, Setting { value, origin });
+        }
+    }
+
+    fn set_used(&mut self, key: &Key, name: &str, value: &str, origin: Origin) {
+        let nearest = ranges::nearest_supported(key, value);
+        if nearest.is_some() {
+            self.warn(name, &origin, Unuse::Ignored(NEAREST_APPLIES));
+        }
+        let value = nearest.unwrap_or_else(|| value.to_owned());
+        let mut new = Setting { value, origin };
+        let named = self.named.get(key.name).map(String::as_str);
+        // As in Kafka, `log.dirs` wins over `log.dir` in the same source.
+        let is_outranked = (named, name) == (Some("log.dirs"), "log.dir")
+            && self.get(key.name).origin.is_beside(&new.origin);
+        if !is_outranked {
+            if (named, name) != (Some("log.dir"), "log.dirs") {
+                self.note_conflict(key, name, &new.value, &new.origin);
+            }
+            self.named.insert(key.name, name.to_owned());
+            match self.given.insert(key.name, new) {
+                Some(old) => new = old,
+                None => return,
+            }
+        }
+        if new.value != self.get(key.name).value && !new.origin.is_default() {
+            self.shadowed.push((key.name, new));
+        }
+    }
+
+    /// The last step, after every source was read: resolves the placeholders of config providers,
+    /// and derives `listeners` where only `advertised.listeners` names them.
+    pub fn complete(&mut self, environment: &[(String, String)]) {
+        let keys = self.providers.clone();
+        let providers = Providers {
+            keys: &keys,
+            environment,
+        };
+        for Setting { value, .. } in self.ignored.values_mut() {
+            *value = providers.resolve(value).unwrap_or_else(|_| value.clone());
+        }
+        for (name, setting) in self.given.clone() {
+            match providers.resolve(&setting.value) {
+                Ok(value) if value == setting.value => {}
+                Ok(value) => {
+                    self.given.remove(name);
+                    self.set(name, &value, setting.origin);
+                }
+                Err(why) => {
+                    let error = self.refuse(name, format!("a placeholder with a value; {why}"));
+                    self.given.remove(name);
+                    self.conflicts.push(error);
+                }
+            }
+        }
+        let advertised = self.get("advertised.listeners");
+        if !self.get("listeners").origin.is_default() {
+            // A default address belongs to the default listeners.
+            if advertised.origin.is_default() {
+                self.given.remove("advertised.listeners");
+            }
+        } else if let Some(derived) = listeners::derived(self) {
+            self.warnings.push(format!(
+                "listeners is derived from advertised.listeners; an empty host is every address: \
+                 {derived}"
+            ));
+            self.set("listeners", &derived, advertised.origin);
         }
     }
 
@@ -169,12 +263,11 @@ impl Settings {
         }
     }
 
-    fn warn(&mut self, name: &str, origin: &Origin) {
+    fn warn(&mut self, name: &str, origin: &Origin, why: Unuse) {
         let unused = Unused {
             name: name.to_owned(),
             origin: origin.clone(),
-            why: keys::ignored_because(name)
-                .map_or_else(|| Unuse::Unknown(keys::closest(name)), Unuse::Ignored),
+            why,
         };
         if !self.unused.contains(&unused) {
             self.warnings.push(unused.to_string());
@@ -185,6 +278,17 @@ impl Settings {
     /// Keys that were given and have no effect, once each.
     pub fn unused(&self) -> &[Unused] {
         &self.unused
+    }
+
+    /// Values that were given and that another source overrides.
+    pub fn shadowed(&self) -> impl Iterator<Item = (&'static str, &Setting)> {
+        self.shadowed.iter().map(|(name, setting)| (*name, setting))
+    }
+
+    /// The value that was given for a key, whether or not it has an effect.
+    pub(crate) fn configured(&self, name: &str) -> Option<&str> {
+        let setting = self.given.get(name).or_else(|| self.ignored.get(name));
+        setting.map(|setting| setting.value.as_str())
     }
 
     /// Every value that was given and is used, in order of keys.
@@ -222,7 +326,15 @@ impl Settings {
     pub fn wrong(&self) -> impl Iterator<Item = ConfigError> {
         let given = self.given.iter();
         let wrong = given.filter_map(|(name, setting)| check(keys::find(name)?, setting).err());
-        wrong.chain(self.conflicts.iter().cloned())
+        let ignored = self.ignored.iter().filter_map(|(name, setting)| {
+            Some(ConfigError::Value {
+                allowed: ranges::check_ignored(name, &setting.value).err()?,
+                key: (*name).to_owned(),
+                value: setting.value.clone(),
+                origin: setting.origin.clone(),
+            })
+        });
+        wrong.chain(ignored).chain(self.conflicts.iter().cloned())
     }
 
     /// A number, within the limits of its row and of `T`.
@@ -273,6 +385,9 @@ fn allows(key: &Key, value: &str) -> bool {
         Kind::Ratio => crate::config::topic_config::millionths(value).is_some(),
         Kind::Rate => value.parse::<f64>().is_ok_and(|rate| rate >= 1.0),
         Kind::Bool => value.eq_ignore_ascii_case("true") || value.eq_ignore_ascii_case("false"),
+        Kind::Choice(_) if key.name == "log.cleanup.policy" => {
+            crate::config::topic_config::policies(value).is_some()
+        }
         Kind::Choice(choices) => choices.contains(&value),
         Kind::Text | Kind::Any => true,
     }

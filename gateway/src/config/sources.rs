@@ -1,18 +1,20 @@
 //! Reads settings from files and from the environment.
 
-use std::fs::File;
-use std::io::Read;
 use std::path::Path;
 
 use super::settings::{ConfigError, Origin, Settings};
+use super::{properties, read_text};
 
-/// Largest configuration file.
-const FILE_LEN_MAX: u64 = 1 << 20;
+/// Largest configuration file, MiB.
+pub(super) const FILE_MIB_MAX: u64 = 1;
+
+/// Where the images of Confluent, Apache and Bitnami take the id of a new cluster from.
+const CLUSTER_ID_VARIABLES: [&str; 2] = ["CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID"];
 
 /// Variables that Kafka's container image reads for itself: they are no keys.
 const IMAGE_VARIABLES: &[&str] = &[
     "KAFKA_VERSION",
-    "KAFKA_CLUSTER_ID",
+    "KAFKA_KRAFT_CLUSTER_ID",
     "KAFKA_HOME",
     "KAFKA_HEAP_OPTS",
     "KAFKA_OPTS",
@@ -57,31 +59,31 @@ pub fn read_file(settings: &mut Settings, path: &Path, form: FileForm) -> Result
         path: path.display().to_string(),
         why,
     };
-    let file = File::open(path).map_err(|error| fail(error.to_string()))?;
-    let mut text = String::new();
-    let read = file.take(FILE_LEN_MAX + 1).read_to_string(&mut text);
-    read.map_err(|error| fail(error.to_string()))?;
-    if text.len() as u64 > FILE_LEN_MAX {
-        return Err(fail("larger than 1 MiB".to_owned()));
-    }
+    let text = read_text(path, FILE_MIB_MAX).map_err(|error| fail(error.to_string()))?;
     let name = path.display().to_string();
     if form == FileForm::Properties {
-        for (line, key, value) in properties(&text) {
+        for (line, key, value) in properties::parse(&text).map_err(fail)? {
             settings.set(&key, &value, Origin::File(name.clone(), line));
         }
         return Ok(());
     }
-    let table: toml::Table = text
-        .parse()
-        .map_err(|error: toml::de::Error| fail(error.to_string()))?;
+    let table: toml::Table = text.parse().map_err(|error: toml::de::Error| {
+        let before = text.bytes().take(error.span().map_or(0, |span| span.start));
+        let line = 1 + before.filter(|byte| *byte == b'\n').count();
+        let why = error.message();
+        fail(format!(
+            "line {line}: invalid TOML: {why} (use --properties for Java's format)"
+        ))
+    })?;
     for (key, value) in flatten(&table).map_err(fail)? {
         settings.set(&key, &value, Origin::File(name.clone(), 0));
     }
     Ok(())
 }
 
-/// Adds the settings of the environment: `KAFKA_*` by the mapping of Kafka's image, and
-/// `FENCEPOST_*`, which wins, with `__` between section and key, or as in the image.
+/// Adds the settings of the environment: `KAFKA_*` and Bitnami's `KAFKA_CFG_*` by the mapping of
+/// Kafka's image, and `FENCEPOST_*`, which wins, with `__` between section and key, or as in the
+/// image.
 pub fn read_environment(
     settings: &mut Settings,
     variables: impl IntoIterator<Item = (String, String)>,
@@ -89,6 +91,11 @@ pub fn read_environment(
     let mut variables: Vec<_> = variables.into_iter().collect();
     // By name, so that warnings come in the same order each time; FENCEPOST_ would come first.
     variables.sort();
+    for (name, value) in &variables {
+        if CLUSTER_ID_VARIABLES.contains(&name.as_str()) {
+            settings.set("cluster.id", value, Origin::Environment(name.clone()));
+        }
+    }
     for prefix in ["KAFKA_", "FENCEPOST_"] {
         for (name, value) in &variables {
             let Some(rest) = name.strip_prefix(prefix) else {
@@ -98,7 +105,7 @@ pub fn read_environment(
                 let key = match prefix {
                     // No key of ours has an underscore.
                     "FENCEPOST_" => key_of_variable(rest).replace('_', "."),
-                    _ => key_of_variable(rest),
+                    _ => key_of_variable(rest.strip_prefix("CFG_").unwrap_or(rest)),
                 };
                 settings.set(&key, value, Origin::Environment(name.clone()));
             }
@@ -152,97 +159,9 @@ fn scalar(name: &str, value: &toml::Value) -> Result<String, String> {
     }
 }
 
-/// The entries of a Java properties file, with the number of the line they begin on.
-fn properties(text: &str) -> Vec<(usize, String, String)> {
-    let mut entries = Vec::new();
-    let mut lines = text.lines().enumerate();
-    while let Some((index, line)) = lines.next() {
-        let mut logical = line.trim_start().to_owned();
-        if logical.is_empty() || logical.starts_with(['#', '!']) {
-            continue;
-        }
-        while continues(&logical) {
-            logical.pop();
-            match lines.next() {
-                Some((_, next)) => logical.push_str(next.trim_start()),
-                None => break,
-            }
-        }
-        let (key, value) = split(&logical);
-        entries.push((index + 1, unescape(key), unescape(value)));
-    }
-    entries
-}
-
-/// Whether a line ends with an odd number of backslashes.
-fn continues(line: &str) -> bool {
-    line.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1
-}
-
-/// Splits at the first separator that is not escaped: `=`, `:` or white space.
-fn split(line: &str) -> (&str, &str) {
-    let mut escaped = false;
-    let is_separator = |c: char| {
-        let separates = !escaped && (c == '=' || c == ':' || c.is_whitespace());
-        escaped = c == '\\' && !escaped;
-        separates
-    };
-    let end = line.find(is_separator).unwrap_or(line.len());
-    let (key, rest) = line.split_at(end);
-    let rest = rest.trim_start();
-    let rest = rest.strip_prefix(['=', ':']).unwrap_or(rest);
-    (key, rest.trim_start())
-}
-
-fn unescape(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    let mut chars = text.chars();
-    while let Some(c) = chars.next() {
-        if c != '\\' {
-            out.push(c);
-            continue;
-        }
-        match chars.next() {
-            Some('t') => out.push('\t'),
-            Some('n') => out.push('\n'),
-            Some('r') => out.push('\r'),
-            Some('f') => out.push('\u{c}'),
-            Some('u') => {
-                let digits: String = chars.by_ref().take(4).collect();
-                let code = u32::from_str_radix(&digits, 16).ok();
-                let c = code.and_then(char::from_u32);
-                out.push(c.unwrap_or(char::REPLACEMENT_CHARACTER));
-            }
-            Some(other) => out.push(other),
-            None => {}
-        }
-    }
-    out
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn properties_are_read_as_java_does() {
-        let text = "# comment\n\n! another\n a = 1 \nb:2\nc 3\nlong=x,\\\n   y\nesc\\=aped = \
-                    \\u0041\\tB\nempty=\nlast=\\\\\n";
-        let expected = [
-            (4, "a", "1 "),
-            (5, "b", "2"),
-            (6, "c", "3"),
-            (7, "long", "x,y"),
-            (9, "esc=aped", "A\tB"),
-            (10, "empty", ""),
-            (11, "last", "\\"),
-        ];
-        let expected: Vec<_> = expected
-            .iter()
-            .map(|(line, key, value)| (*line, (*key).to_owned(), (*value).to_owned()))
-            .collect();
-        assert_eq!(properties(text), expected);
-    }
 
     #[test]
     fn toml_tables_become_dotted_keys() {

@@ -105,14 +105,14 @@ fn wrong_values_say_which_where_and_what_is_allowed() {
             "strict:?uncertain=",
             "sled:, sled:?layout=kv, memory: or strict:",
         ),
-        ("log.dirs", "/a,/b", "one directory"),
         ("queued.max.request.bytes", "1000", "-1 or at least 1048576"),
-        (
-            "socket.request.max.bytes",
-            "104857601",
-            "a whole number from 1024 to 104857600",
-        ),
         ("admin.listen", "9644", "HOST:PORT"),
+        (
+            "min.insync.replicas",
+            "abc",
+            "a whole number from 1 to 2147483647",
+        ),
+        ("log.preallocate", "maybe", "true or false"),
         (
             "admin.listen",
             "0.0.0.0:9644",
@@ -440,7 +440,8 @@ fn two_names_of_a_key_must_agree_where_they_stand_beside_each_other() {
         error.to_string(),
         "broker.id = \"0\" (library): allowed is \"1\", as node.id says (library)"
     );
-    assert!(config(&[("log.dir", "/a"), ("log.dirs", "/b")]).is_err());
+    let dirs = config(&[("log.dirs", "/b,/c"), ("log.dir", "/a")]).unwrap();
+    assert_eq!(dirs.data_dir.to_str(), Some("/b"));
     let agreed = config(&[("node.id", "1"), ("broker.id", "1")]).unwrap();
     assert_eq!(agreed.broker_id, BrokerId(1));
     // A later layer wins, by whatever name.
@@ -453,8 +454,25 @@ fn two_names_of_a_key_must_agree_where_they_stand_beside_each_other() {
 fn a_volume_has_fifty_slots() {
     let key = "transaction.state.log.num.partitions";
     assert!(config(&[(key, "50")]).unwrap().warnings.is_empty());
-    let error = config(&[(key, "10")]).unwrap_err().to_string();
-    assert_eq!(error, format!("{key} = \"10\" (library): allowed is 50"));
+    let warnings = config(&[(key, "10")]).unwrap().warnings;
+    assert!(
+        matches!(&warnings[..], [one] if one.contains(key)),
+        "{warnings:?}"
+    );
+}
+
+#[test]
+fn a_value_that_only_kafka_can_use_is_replaced_with_a_warning() {
+    for (key, value) in [
+        ("socket.request.max.bytes", "104857601"),
+        ("log.cleaner.dedupe.buffer.size", "1000"),
+    ] {
+        let warnings = config(&[(key, value)]).unwrap().warnings;
+        assert!(
+            matches!(&warnings[..], [one] if one.contains(key)),
+            "{warnings:?}"
+        );
+    }
 }
 
 #[test]

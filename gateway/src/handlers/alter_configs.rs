@@ -1,8 +1,7 @@
 //! AlterConfigs (key 33), versions 0 to 2: the configs of a resource are what the request says, and
 //! no others. Deprecated by Kafka for IncrementalAlterConfigs.
 //!
-//! What is stored is in force when the answer leaves. What has no mechanism is refused with 40, and
-//! so are, with 42, changes of the broker.
+//! What is stored is in effect before the response is sent.
 
 use std::sync::Arc;
 

@@ -1,10 +1,7 @@
 //! DescribeConfigs (key 32), versions 1 to 4. v1 synonyms; v3 types and documentation.
 //!
-//! Topics show every config that Kafka lists; one whose mechanism is not there shows Kafka's
-//! default, which is the only value that it accepts. The broker shows its own table of keys, and
-//! those of Kafka's that have no effect here with Kafka's default; read-only are all but the
-//! defaults of topics. Every broker has what was set of all while they ran. Loggers,
-//! client metrics and groups are refused with 42.
+//! Topics show every config that Kafka lists. The broker shows its own table of keys, and Kafka's
+//! keys that have no effect here. Loggers, client metrics and groups have no configs.
 //!
 //! Difference from Kafka: a resource that is named twice is answered once.
 
@@ -20,13 +17,13 @@ use kafka_protocol::messages::describe_configs_response::{
 use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use super::bounded;
 use super::shared::config_resource::{self, Refusal, Resource};
+use super::{bounded, text};
 use crate::broker::Broker;
 use crate::config::keys::kafka::{self, KAFKA_KEYS, KafkaKey};
-use crate::config::keys::{self, Effect, Key, Kind};
+use crate::config::keys::{self, Effect, Key, Kind, ranges};
 use crate::config::topic_config::TOPIC_KEYS;
-use crate::config::topic_config::keys::{ConfigType, TopicKey, find_dynamic};
+use crate::config::topic_config::keys::{ConfigType, INTERNAL, TopicKey, find_dynamic};
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 /// Where a value comes from, by Kafka's codes.
@@ -47,14 +44,17 @@ struct Wish {
     documentation: bool,
 }
 
+/// Only a key that Kafka does not list is owned.
+type Name = Cow<'static, str>;
+
 /// A config with everything that may be told of it.
 struct Described {
-    name: &'static str,
+    name: Name,
     config_type: ConfigType,
     documentation: Cow<'static, str>,
     read_only: bool,
     /// Every value that is set, the one in force first.
-    values: Vec<(&'static str, String, Source)>,
+    values: Vec<(Name, String, Source)>,
     /// Whether the broker has no key for the default, which then is no synonym.
     bare_default: bool,
 }
@@ -132,6 +132,9 @@ fn result(broker: &Broker, asked: &Asked, wish: Wish) -> DescribeConfigsResult {
 }
 
 fn describe(broker: &Broker, asked: &Asked) -> Result<Vec<Described>, Refusal> {
+    if config_resource::has_no_configs(broker, asked.kind, &asked.name)? {
+        return Ok(Vec::new());
+    }
     match config_resource::find(broker, asked.kind, &asked.name)? {
         Resource::Topic(name) => {
             if !broker.valid_topic_name(&name) {
@@ -142,7 +145,11 @@ fn describe(broker: &Broker, asked: &Asked) -> Result<Vec<Described>, Refusal> {
                 let message = "This server does not host this topic-partition.";
                 Refusal::new(ResponseError::UnknownTopicOrPartition, message)
             })?;
-            let rows = TOPIC_KEYS.iter();
+            let internal = topic
+                .configs
+                .contains_key(INTERNAL.name)
+                .then_some(&INTERNAL);
+            let rows = TOPIC_KEYS.iter().chain(internal);
             Ok(rows
                 .map(|key| of_topic(broker, &topic.configs, key))
                 .collect())
@@ -150,13 +157,25 @@ fn describe(broker: &Broker, asked: &Asked) -> Result<Vec<Described>, Refusal> {
         Resource::EveryBroker => {
             let configs = broker.broker_configs();
             let set = configs.get("").into_iter().flatten();
-            Ok(set.filter_map(of_every_broker).collect())
+            let one = |(name, value): (&String, &String)| {
+                dynamic(
+                    name,
+                    vec![(name.clone().into(), value.clone(), Source::EveryBroker)],
+                )
+            };
+            Ok(set.map(one).collect())
         }
         Resource::Broker => {
             let used = keys::all().filter(|key| key.effect == Effect::Used);
             let used = used.map(|key| of_broker(broker, key.name, key));
             let others = KAFKA_KEYS.iter().filter_map(|key| of_kafka(broker, key));
-            Ok(used.chain(others).collect())
+            let configs = broker.broker_configs();
+            let set = ["", &broker.id().0.to_string()].map(|name| configs.get(name));
+            let set = set.into_iter().flatten().flat_map(BTreeMap::keys);
+            let unlisted: BTreeSet<_> = set.filter(|name| kafka::find(name).is_none()).collect();
+            let unlisted = unlisted.into_iter();
+            let unlisted = unlisted.map(|name| dynamic(name, given(broker, name.clone())));
+            Ok(used.chain(others).chain(unlisted).collect())
         }
     }
 }
@@ -166,10 +185,9 @@ pub(super) fn in_force(
     broker: &Broker,
     configs: &BTreeMap<String, String>,
 ) -> Vec<(&'static str, String, i8)> {
-    let described = TOPIC_KEYS.iter().map(|key| of_topic(broker, configs, key));
-    let in_force = described.filter_map(|one| {
-        let (_, value, source) = one.values.into_iter().next()?;
-        Some((one.name, value, source.code()))
+    let in_force = TOPIC_KEYS.iter().filter_map(|key| {
+        let (_, value, source) = of_topic(broker, configs, key).values.into_iter().next()?;
+        Some((key.name, value, source.code()))
     });
     in_force.collect()
 }
@@ -177,15 +195,15 @@ pub(super) fn in_force(
 fn of_topic(broker: &Broker, configs: &BTreeMap<String, String>, key: &TopicKey) -> Described {
     let mut values = Vec::new();
     if let Some(value) = configs.get(key.name) {
-        values.push((key.name, value.clone(), Source::Topic));
+        values.push((key.name.into(), value.clone(), Source::Topic));
     }
     if let Some(name) = key.broker {
         values.extend(given(broker, name));
     }
     let default = key.broker.unwrap_or(key.name);
-    values.push((default, key.default.to_owned(), Source::Default));
+    values.push((default.into(), key.default.to_owned(), Source::Default));
     Described {
-        name: key.name,
+        name: key.name.into(),
         config_type: key.config_type,
         documentation: Cow::Borrowed(key.doc),
         read_only: false,
@@ -195,30 +213,39 @@ fn of_topic(broker: &Broker, configs: &BTreeMap<String, String>, key: &TopicKey)
 }
 
 /// What was given of the broker, what is in force first.
-fn given(broker: &Broker, name: &'static str) -> Vec<(&'static str, String, Source)> {
-    let configs = broker.broker_configs();
-    let own = broker.id().0.to_string();
-    let set = [(own.as_str(), Source::Broker), ("", Source::EveryBroker)];
-    let set = set.into_iter().filter_map(|(broker, source)| {
-        let value = configs.get(broker)?.get(name)?;
-        Some((name, value.clone(), source))
-    });
-    let started = broker.config().settings.given(name);
-    let started = started.map(|given| (name, given.value.clone(), Source::StaticBroker));
-    set.chain(started).collect()
+fn given(broker: &Broker, name: impl Into<Name>) -> Vec<(Name, String, Source)> {
+    let (name, configs) = (name.into(), broker.broker_configs());
+    let set = |broker: &str| Some(configs.get(broker)?.get(&*name)?.as_str());
+    let values = [
+        (set(&broker.id().0.to_string()), Source::Broker),
+        (set(""), Source::EveryBroker),
+        (
+            broker.config().settings.configured(&name),
+            Source::StaticBroker,
+        ),
+    ];
+    let one = |(value, source): (Option<&str>, _)| Some((name.clone(), value?.to_owned(), source));
+    values.into_iter().filter_map(one).collect()
 }
 
-fn of_every_broker((name, value): (&String, &String)) -> Option<Described> {
-    let key = find_dynamic(name)?;
-    let name = key.broker?;
-    Some(Described {
-        name,
-        config_type: kafka::find(name).map_or(key.config_type, |key| key.config_type),
-        documentation: Cow::Borrowed(key.doc),
+/// A dynamic broker config. As in Kafka, one of unknown type counts as a secret.
+fn dynamic(name: &str, values: Vec<(Name, String, Source)>) -> Described {
+    let config_type = kafka::find(name).map(|key| key.config_type);
+    let config_type = config_type.or_else(|| ranges::dynamic_type(name));
+    Described {
+        name: name.to_owned().into(),
+        config_type: config_type.unwrap_or(ConfigType::Password),
+        documentation: find_dynamic(name)
+            .map_or("Without effect here.", |key| key.doc)
+            .into(),
         read_only: false,
-        values: vec![(name, value.clone(), Source::EveryBroker)],
+        values,
         bare_default: false,
-    })
+    }
+}
+
+fn is_read_only(name: &str) -> bool {
+    find_dynamic(name).is_none() && ranges::dynamic_type(name).is_none()
 }
 
 /// A key of Kafka's that has no row here, or another name of one that has.
@@ -229,12 +256,12 @@ fn of_kafka(broker: &Broker, key: &'static KafkaKey) -> Option<Described> {
     };
     let mut values = given(broker, key.name);
     let default = key.default.into_iter();
-    values.extend(default.map(|value| (key.name, value.to_owned(), Source::Default)));
+    values.extend(default.map(|value| (key.name.into(), value.to_owned(), Source::Default)));
     Some(Described {
-        name: key.name,
+        name: key.name.into(),
         config_type: key.config_type,
         documentation: Cow::Owned(format!("Without effect here: {why}.")),
-        read_only: find_dynamic(key.name).is_none(),
+        read_only: is_read_only(key.name),
         values,
         bare_default: false,
     })
@@ -242,7 +269,7 @@ fn of_kafka(broker: &Broker, key: &'static KafkaKey) -> Option<Described> {
 
 fn of_broker(broker: &Broker, name: &'static str, key: &'static Key) -> Described {
     let mut values = given(broker, key.name);
-    values.push((key.name, key.default.to_owned(), Source::Default));
+    values.push((key.name.into(), key.default.to_owned(), Source::Default));
     let own_type = || match key.kind {
         Kind::Int { max, .. } if max > i64::from(i32::MAX) => ConfigType::Long,
         Kind::Int { .. } => ConfigType::Int,
@@ -251,10 +278,10 @@ fn of_broker(broker: &Broker, name: &'static str, key: &'static Key) -> Describe
         Kind::Text | Kind::Choice(_) | Kind::Any => ConfigType::String,
     };
     Described {
-        name,
+        name: name.into(),
         config_type: kafka::find(name).map_or_else(own_type, |key| key.config_type),
         documentation: Cow::Borrowed(key.doc),
-        read_only: find_dynamic(name).is_none(),
+        read_only: is_read_only(name),
         values,
         bare_default: false,
     }
@@ -262,29 +289,31 @@ fn of_broker(broker: &Broker, name: &'static str, key: &'static Key) -> Describe
 
 fn entry(described: Described, wish: Wish) -> DescribeConfigsResourceResult {
     let mut entry = DescribeConfigsResourceResult::default();
-    entry.name = StrBytes::from_static_str(described.name);
+    entry.name = text(&described.name);
     entry.read_only = described.read_only;
     entry.config_type = described.config_type.code();
     entry.value = None;
     entry.is_sensitive = described.config_type == ConfigType::Password;
+    let is_sensitive = entry.is_sensitive;
+    let shown = |value: &str| (!is_sensitive).then(|| text(value));
     entry.config_source = Source::Default.code();
     entry.documentation = None;
     if wish.documentation {
         entry.documentation = Some(StrBytes::from_string(described.documentation.into_owned()));
     }
     if let Some((_, value, source)) = described.values.first() {
-        entry.value = Some(StrBytes::from_string(value.clone()));
+        entry.value = shown(value);
         entry.config_source = source.code();
     }
     if wish.synonyms {
         let bare = described.bare_default;
-        let shown = described.values.into_iter();
-        let shown = shown.filter(|(.., source)| !(bare && *source == Source::Default));
-        entry.synonyms = shown
+        let values = described.values.into_iter();
+        let values = values.filter(|(.., source)| !(bare && *source == Source::Default));
+        entry.synonyms = values
             .map(|(name, value, source)| {
                 let mut synonym = DescribeConfigsSynonym::default();
-                synonym.name = StrBytes::from_static_str(name);
-                synonym.value = Some(StrBytes::from_string(value));
+                synonym.name = text(&name);
+                synonym.value = shown(&value);
                 synonym.source = source.code();
                 synonym
             })

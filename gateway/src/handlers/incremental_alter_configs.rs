@@ -1,8 +1,8 @@
 //! IncrementalAlterConfigs (key 44), versions 0 and 1: sets, deletes, and for lists adds and
 //! removes entries.
 //!
-//! What is stored is in force when the answer leaves. What has no mechanism is refused with 40. Of
-//! brokers the defaults of topics can be changed; all else is refused with 42.
+//! What is stored is in effect before the response is sent. Of the dynamic configs of a broker,
+//! only the defaults of topics have an effect.
 
 use std::sync::Arc;
 

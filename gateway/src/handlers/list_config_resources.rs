@@ -1,6 +1,4 @@
 //! ListConfigResources (key 74), versions 0 and 1. v0 is about client metrics, v1 about any types.
-//!
-//! Difference from Kafka: no loggers are listed, because none are described.
 
 use std::sync::Arc;
 
@@ -9,14 +7,13 @@ use kafka_protocol::messages::list_config_resources_response::ConfigResource;
 use kafka_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use super::shared::config_resource::{BROKER, TOPIC};
+use super::shared::config_resource::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 use super::{bounded, text};
 use crate::broker::Broker;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 /// What a client may ask for: topics, brokers, loggers of brokers, client metrics, groups.
-const TYPES: [i8; 5] = [TOPIC, BROKER, 8, CLIENT_METRICS, 32];
-const CLIENT_METRICS: i8 = 16;
+const TYPES: [i8; 5] = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,
@@ -47,8 +44,11 @@ fn resources(broker: &Broker, types: &[i8]) -> Vec<ConfigResource> {
         resource
     };
     let mut resources = Vec::new();
-    if types.contains(&BROKER) {
-        resources.push(resource(BROKER, text(&broker.id().0.to_string())));
+    for kind in [BROKER_LOGGER, BROKER]
+        .into_iter()
+        .filter(|kind| types.contains(kind))
+    {
+        resources.push(resource(kind, text(&broker.id().0.to_string())));
     }
     if types.contains(&TOPIC) {
         let topics = broker.topics();

@@ -17,20 +17,16 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use regex_automata::meta::Regex;
-use regex_automata::util::syntax;
 
 use super::{ROOM_FROM, text};
 use crate::broker::Broker;
 use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::re2;
 use crate::protocol::wire::codec;
 
 /// States that Kafka knows besides ours. No id is ever seen in them.
 const OTHER_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
-/// Bytes that a compiled pattern may take.
-const PATTERN_BYTES_MAX: usize = 1 << 20;
-/// Levels of nesting of a pattern.
-const PATTERN_DEPTH_MAX: u32 = 64;
 
 /// What an id must be like.
 struct Wanted {
@@ -121,17 +117,8 @@ pub(crate) fn pattern(pattern: &str) -> Result<Option<Regex>, ResponseError> {
     if pattern.is_empty() {
         return Ok(None);
     }
-    let compile = |pattern: &str| {
-        let config = Regex::config().nfa_size_limit(Some(PATTERN_BYTES_MAX));
-        Regex::builder()
-            .configure(config)
-            .syntax(syntax::Config::new().nest_limit(PATTERN_DEPTH_MAX))
-            .build(pattern)
-            .map_err(|_| ResponseError::InvalidRegularExpression)
-    };
-    // Alone first: what is put around it must not complete it.
-    compile(pattern)?;
-    compile(&format!(r"\A(?:{pattern})\z")).map(Some)
+    let compiled = re2::compile(pattern).map(Some);
+    compiled.ok_or(ResponseError::InvalidRegularExpression)
 }
 
 impl Wanted {
@@ -169,6 +156,22 @@ mod tests {
             ("a|ab", "ab", Some(true)),
             ("b", "abc", Some(false)),
             ("\u{e9}+", "\u{e9}\u{e9}", Some(true)),
+            // Where RE2/J differs from Rust's syntax.
+            (r"\w{1,32}-\d+", "app-1", Some(true)),
+            (r"[\w.-]{1,64}", "a.b-c", Some(true)),
+            (r"\Qapp.\E.*", "app.1", Some(true)),
+            (r"\Qapp.\E.*", "app-1", Some(false)),
+            (r"[\w-.]+", "a-.", Some(true)),
+            ("a{b}", "a{b}", Some(true)),
+            ("a[[]", "a[", Some(true)),
+            (r"app\0561", "app.1", Some(true)),
+            (r"\w+", "\u{e9}1", Some(false)),
+            (r"a\<b\>", "a<b>", Some(true)),
+            ("[a&&b]+", "a&b", Some(true)),
+            (r"(?i)\bA[[:digit:]\pL]\p{Greek}", "a1\u{3b1}", Some(true)),
+            ("app.*+", "app", None),
+            (r"\p{Alpha}", "a", None),
+            ("(?=a)a", "a", None),
             ("(", "(", None),
             ("a)|(b", "a", None),
             ("a{99999}{99999}", "a", None),

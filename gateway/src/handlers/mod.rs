@@ -17,6 +17,7 @@ mod describe_configs;
 mod describe_groups;
 mod describe_log_dirs;
 mod describe_producers;
+mod describe_quorum;
 mod describe_topic_partitions;
 mod describe_transactions;
 mod elect_leaders;
@@ -40,6 +41,7 @@ mod offset_delete;
 mod offset_fetch;
 mod offset_for_leader_epoch;
 mod produce;
+mod security;
 mod shared;
 mod sync_group;
 mod txn_offset_commit;
@@ -141,6 +143,12 @@ async fn handle(
         ApiRequest::DescribeTopicPartitions(request) => {
             describe_topic_partitions::handle(broker, context, *request)
         }
+        ApiRequest::DescribeAcls(_) => security::describe_acls(),
+        ApiRequest::CreateAcls(request) => security::create_acls(&request),
+        ApiRequest::DeleteAcls(request) => security::delete_acls(&request),
+        ApiRequest::DescribeClientQuotas(_) => security::describe_quotas(),
+        ApiRequest::DescribeUserScramCredentials(request) => security::describe_users(*request),
+        ApiRequest::DescribeQuorum(request) => describe_quorum::handle(broker, *request),
         ApiRequest::DeleteGroups(request) => delete_groups::handle(broker, context, *request),
         ApiRequest::OffsetDelete(request) => offset_delete::handle(broker, context, &request),
         ApiRequest::AddPartitionsToTxn(request) => {

@@ -36,6 +36,53 @@ pub(super) fn for_each(response: &ApiResponse, count: &mut impl FnMut(i16)) {
         ApiResponse::CreateTopics(r) => r.topics.iter().for_each(|t| visit(t.error_code)),
         ApiResponse::DeleteTopics(r) => r.responses.iter().for_each(|t| visit(t.error_code)),
         ApiResponse::InitProducerId(r) => visit(r.error_code),
+        ApiResponse::JoinGroup(_)
+        | ApiResponse::Heartbeat(_)
+        | ApiResponse::LeaveGroup(_)
+        | ApiResponse::SyncGroup(_)
+        | ApiResponse::DescribeGroups(_)
+        | ApiResponse::ListGroups(_)
+        | ApiResponse::ConsumerGroupHeartbeat(_)
+        | ApiResponse::ConsumerGroupDescribe(_)
+        | ApiResponse::OffsetCommit(_)
+        | ApiResponse::OffsetFetch(_)
+        | ApiResponse::OffsetDelete(_)
+        | ApiResponse::DeleteGroups(_) => groups(response, &mut visit),
+        ApiResponse::AddPartitionsToTxn(_)
+        | ApiResponse::AddOffsetsToTxn(_)
+        | ApiResponse::EndTxn(_)
+        | ApiResponse::WriteTxnMarkers(_)
+        | ApiResponse::TxnOffsetCommit(_)
+        | ApiResponse::DescribeTransactions(_)
+        | ApiResponse::ListTransactions(_) => transactions(response, &mut visit),
+        ApiResponse::Metadata(_)
+        | ApiResponse::DeleteRecords(_)
+        | ApiResponse::OffsetForLeaderEpoch(_)
+        | ApiResponse::AlterConfigs(_)
+        | ApiResponse::CreatePartitions(_)
+        | ApiResponse::IncrementalAlterConfigs(_)
+        | ApiResponse::ElectLeaders(_)
+        | ApiResponse::AlterPartitionReassignments(_)
+        | ApiResponse::ListPartitionReassignments(_)
+        | ApiResponse::UpdateFeatures(_)
+        | ApiResponse::DescribeProducers(_)
+        | ApiResponse::DescribeConfigs(_)
+        | ApiResponse::DescribeLogDirs(_)
+        | ApiResponse::ListConfigResources(_)
+        | ApiResponse::DescribeAcls(_)
+        | ApiResponse::CreateAcls(_)
+        | ApiResponse::DeleteAcls(_)
+        | ApiResponse::DescribeClientQuotas(_)
+        | ApiResponse::DescribeUserScramCredentials(_)
+        | ApiResponse::DescribeQuorum(_)
+        | ApiResponse::DescribeCluster(_)
+        | ApiResponse::DescribeTopicPartitions(_) => admin(response, &mut visit),
+    }
+}
+
+/// The APIs of groups; their list is in [`for_each`].
+fn groups(response: &ApiResponse, visit: &mut impl FnMut(i16)) {
+    match response {
         ApiResponse::JoinGroup(r) => visit(r.error_code),
         ApiResponse::Heartbeat(r) => visit(r.error_code),
         ApiResponse::LeaveGroup(r) => {
@@ -61,29 +108,7 @@ pub(super) fn for_each(response: &ApiResponse, count: &mut impl FnMut(i16)) {
             nested!(visit, r.topics, partitions);
         }
         ApiResponse::DeleteGroups(r) => r.results.iter().for_each(|g| visit(g.error_code)),
-        ApiResponse::AddPartitionsToTxn(_)
-        | ApiResponse::AddOffsetsToTxn(_)
-        | ApiResponse::EndTxn(_)
-        | ApiResponse::WriteTxnMarkers(_)
-        | ApiResponse::TxnOffsetCommit(_)
-        | ApiResponse::DescribeTransactions(_)
-        | ApiResponse::ListTransactions(_) => transactions(response, &mut visit),
-        ApiResponse::Metadata(_)
-        | ApiResponse::DeleteRecords(_)
-        | ApiResponse::OffsetForLeaderEpoch(_)
-        | ApiResponse::AlterConfigs(_)
-        | ApiResponse::CreatePartitions(_)
-        | ApiResponse::IncrementalAlterConfigs(_)
-        | ApiResponse::ElectLeaders(_)
-        | ApiResponse::AlterPartitionReassignments(_)
-        | ApiResponse::ListPartitionReassignments(_)
-        | ApiResponse::UpdateFeatures(_)
-        | ApiResponse::DescribeProducers(_)
-        | ApiResponse::DescribeConfigs(_)
-        | ApiResponse::DescribeLogDirs(_)
-        | ApiResponse::ListConfigResources(_)
-        | ApiResponse::DescribeCluster(_)
-        | ApiResponse::DescribeTopicPartitions(_) => admin(response, &mut visit),
+        _ => {}
     }
 }
 
@@ -154,6 +179,13 @@ fn admin(response: &ApiResponse, visit: &mut impl FnMut(i16)) {
             r.results.iter().for_each(|dir| visit(dir.error_code));
         }
         ApiResponse::ListConfigResources(r) => visit(r.error_code),
+        ApiResponse::DescribeAcls(r) => visit(r.error_code),
+        ApiResponse::CreateAcls(r) => r.results.iter().for_each(|r| visit(r.error_code)),
+        ApiResponse::DeleteAcls(r) => r.filter_results.iter().for_each(|r| visit(r.error_code)),
+        ApiResponse::DescribeUserScramCredentials(r) => {
+            r.results.iter().for_each(|r| visit(r.error_code));
+        }
+        ApiResponse::DescribeQuorum(r) => nested!(visit, r.topics, partitions),
         ApiResponse::DescribeCluster(r) => visit(r.error_code),
         ApiResponse::DescribeTopicPartitions(r) => {
             for topic in &r.topics {

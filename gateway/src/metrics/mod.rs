@@ -18,7 +18,6 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
-use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry, Unit};
 use store_adapter::journal::JournalCounters;
 use store_adapter::store::StoreError;
@@ -468,13 +467,17 @@ fn register_apis(registry: &mut Registry) -> (Vec<Option<Arc<ApiMetrics>>>, Arc<
 
 fn register_info(registry: &mut Registry, sources: &Sources) {
     sources.compactions.register(registry);
-    let build = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
-    registry.register("build", "Version of the process", build);
-    let info = Info::new([
-        ("flush_policy", sources.durability),
-        ("store", sources.store),
-    ]);
-    registry.register("durability", "What an acknowledgement means", info);
+    // Gauges, because parsers of the classic text format reject the type `info`.
+    let mut info = |name: &str, help: &str, labels: Vec<(&'static str, &'static str)>| {
+        let family = Family::<_, Gauge>::default();
+        family.get_or_create(&labels).set(1);
+        registry.register(name, help, family);
+    };
+    let version = vec![("version", env!("CARGO_PKG_VERSION"))];
+    info("build_info", "Version of the process", version);
+    let policy = ("flush_policy", sources.durability);
+    let labels = vec![policy, ("store", sources.store)];
+    info("durability_info", "What an acknowledgement means", labels);
 }
 
 fn counter(r: &mut Registry, name: &str, help: &str, unit: Option<Unit>) -> Counter {

@@ -48,6 +48,11 @@ impl Listener {
     /// # Errors
     /// What the operating system says, for example that the port is in use.
     pub fn bind(address: SocketAddr) -> io::Result<Self> {
+        Self::bind_family(address, false)
+    }
+
+    /// The same; with `only_v6`, `[::]` leaves the IPv4 port to another listener.
+    pub(crate) fn bind_family(address: SocketAddr, only_v6: bool) -> io::Result<Self> {
         let socket = Socket::new(
             Domain::for_address(address),
             Type::STREAM,
@@ -56,7 +61,7 @@ impl Listener {
         // A restart must not wait for connections of the last process to time out.
         socket.set_reuse_address(true)?;
         if address.is_ipv6() && address.ip().is_unspecified() {
-            socket.set_only_v6(false)?;
+            socket.set_only_v6(only_v6)?;
         }
         socket.set_nonblocking(true)?;
         socket.bind(&address.into())?;

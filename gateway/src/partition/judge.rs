@@ -1,22 +1,26 @@
-//! Batches that have to be unpacked to be judged: on a worker while that is little, otherwise on a
-//! thread of their own and few at a time.
+//! Where batches are decompressed: small ones on the async worker; large ones, and all that are
+//! recompressed, on a thread of their own and a few at a time.
 
 use std::sync::Arc;
 
-use store_adapter::compression::{UNPACKED_MAX, UnpackError};
+use store_adapter::compression::{Compression, UNPACKED_MAX, UnpackError};
 use tokio::sync::oneshot;
 
 use super::Partition;
 use super::validate::{self, InvalidRecord, Single, TopicRules, Valid, ValidateError};
 
-/// Bytes to which the batches of one request may unpack on a worker.
+/// Bytes to which the batches of one request may decompress on a worker.
 pub const UNPACKED_ON_WORKER_MAX: usize = 1 << 20;
+/// A usual compression ratio. A batch that would exceed the worker's budget at this ratio goes
+/// straight to a thread, so that its start is not decompressed twice.
+const USUAL_RATIO: usize = 4;
 
 impl Partition {
-    /// As [`validate::batch`]. `room` is what may still be unpacked on a worker, and is taken from.
+    /// As [`validate::batch`]. `room` is how many bytes may still be decompressed on the worker,
+    /// and is reduced by this batch.
     ///
     /// # Errors
-    /// Why the batch is refused.
+    /// Why the batch is rejected.
     pub async fn judge_batch(
         &self,
         single: &Single,
@@ -24,25 +28,39 @@ impl Partition {
         now_ms: i64,
         room: &mut usize,
     ) -> Result<Valid, ValidateError> {
-        match validate::batch_within(single.clone(), rules, now_ms, room) {
-            Err(error) if wants_room(&error) => {}
-            verdict => return verdict,
+        if single.bytes().len() <= *room / USUAL_RATIO {
+            match validate::batch_within(single.clone(), rules, None, now_ms, room) {
+                Err(error) if wants_room(&error) => {}
+                verdict => return verdict,
+            }
         }
+        self.validate_on_thread(single, rules, None, now_ms).await
+    }
+
+    /// As [`validate::batch`], off the worker. Recompresses the batch if `recompress` is given.
+    pub(crate) async fn validate_on_thread(
+        &self,
+        single: &Single,
+        rules: &TopicRules,
+        recompress: Option<Compression>,
+        now_ms: i64,
+    ) -> Result<Valid, ValidateError> {
+        let (single, rules) = (single.clone(), rules.clone());
+        let validate = move || {
+            validate::batch_within(single, &rules, recompress, now_ms, &mut { UNPACKED_MAX })
+        };
+        let fallback = validate.clone();
         let permit = Arc::clone(&self.deps.unpacking).acquire_owned().await;
-        let (answer, verdict) = oneshot::channel();
-        let (batch, of) = (single.clone(), rules.clone());
+        let (sender, verdict) = oneshot::channel();
         let task = Box::pin(async move {
-            let verdict = validate::batch(batch, &of, now_ms);
+            let verdict = validate();
             drop(permit);
-            // The asker may have gone.
-            answer.send(verdict).unwrap_or_default();
+            // The request may have been dropped.
+            sender.send(verdict).unwrap_or_default();
         });
-        drop(self.deps.env.runtime.spawn_io("judge", task));
-        match verdict.await {
-            Ok(verdict) => verdict,
-            // There is no thread to be had.
-            Err(_) => validate::batch(single.clone(), rules, now_ms),
-        }
+        drop(self.deps.env.runtime.spawn_io("validate", task));
+        // The sender is dropped if no thread could be started.
+        verdict.await.unwrap_or_else(|_| fallback())
     }
 }
 
@@ -56,71 +74,57 @@ fn wants_room(error: &ValidateError) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use futures_util::FutureExt;
-    use store_adapter::batch::Batch;
     use store_adapter::memory::MemoryStore;
 
     use super::super::testing::{NOBODY, header, lead_keeping};
     use super::*;
 
-    /// A batch whose records, of which none decodes, unpack to so many times 64 bytes and one more.
-    fn packed(times: usize) -> Single {
-        // Snappy: the length, a byte as it is, and 64 times the byte before, again and again.
-        let mut records = Vec::new();
-        let mut len = times * 64 + 1;
-        while len > 0x7f {
-            records.push(u8::try_from(len & 0x7f).unwrap() | 0x80);
-            len >>= 7;
-        }
-        records.extend([u8::try_from(len).unwrap(), 0, 0]);
-        records.extend([63 << 2 | 2, 1, 0].repeat(times));
-        let bytes: Bytes = Batch::assemble(header(2, NOBODY), &records).bytes().clone();
-        validate::single_batch(Some(&bytes), 11).unwrap()
-    }
-
-    fn is_judged(verdict: &Result<Valid, ValidateError>) -> bool {
-        let Err(ValidateError::InvalidRecord(why)) = verdict else {
-            return false;
+    /// A batch of one record with a value of `len` zeros.
+    fn compressed(len: usize) -> Single {
+        let varint = |value: usize| {
+            let groups = [0, 7, 14, 21].map(|shift| ((value << 1) >> shift).to_le_bytes()[0]);
+            [
+                groups[0] | 0x80,
+                groups[1] | 0x80,
+                groups[2] | 0x80,
+                groups[3] | 0x80,
+                0,
+            ]
         };
-        matches!(why, InvalidRecord::Record(_))
+        let mut record = [&varint(len + 10)[..], &[0, 0, 0, 1], &varint(len)].concat();
+        record.resize(record.len() + len + 1, 0);
+        let batch = Compression::new(4).batch(header(0, NOBODY), &record.into());
+        validate::single_batch(Some(batch.unwrap().bytes()), 11).unwrap()
     }
 
     #[tokio::test]
-    async fn what_unpacks_to_much_is_judged_on_a_thread() {
+    async fn batches_past_the_budget_of_the_worker_are_validated_on_a_thread() {
         let (led, kept) = lead_keeping(Arc::new(MemoryStore::new())).await;
         let rules = TopicRules {
-            unpack: true,
-            max_message_bytes: i64::MAX,
+            timestamp_after_max_ms: i64::MAX,
             ..TopicRules::default()
         };
         let mut room = UNPACKED_ON_WORKER_MAX;
-        // Little by little: 16 of these find room.
-        let short = packed(1000);
         for _ in 0..16 {
-            let verdict = led.judge_batch(&short, &rules, 0, &mut room).now_or_never();
-            assert!(is_judged(&verdict.unwrap()));
+            let batch = compressed(64_000);
+            let verdict = led.judge_batch(&batch, &rules, 0, &mut room).now_or_never();
+            verdict.unwrap().unwrap();
         }
         assert!(kept.take().is_empty());
-        for batch in [short, packed(40_000)] {
+        let too_large = InvalidRecord::Packed(UnpackError::TooLarge { max: 64 << 20 });
+        for (len, error) in [
+            (64_000, None),
+            (3 << 20, None),
+            (64 << 20, Some(too_large.into())),
+        ] {
+            let batch = compressed(len);
             let mut verdict = Box::pin(led.judge_batch(&batch, &rules, 0, &mut room));
             assert!(verdict.as_mut().now_or_never().is_none());
-            let tasks = kept.take();
-            assert_eq!(tasks.len(), 1);
-            for task in tasks {
+            for task in kept.take() {
                 task.now_or_never().unwrap();
             }
-            assert!(is_judged(&verdict.now_or_never().unwrap()));
+            assert_eq!(verdict.now_or_never().unwrap().err(), error);
         }
-        // Beyond the limit it is refused, wherever it is judged.
-        let large = packed(1 << 20);
-        let mut verdict = Box::pin(led.judge_batch(&large, &rules, 0, &mut room));
-        assert!(verdict.as_mut().now_or_never().is_none());
-        for task in kept.take() {
-            task.now_or_never().unwrap();
-        }
-        let verdict = verdict.now_or_never().unwrap();
-        let packed = |why: &InvalidRecord| matches!(why, InvalidRecord::Packed(_));
-        assert!(matches!(verdict, Err(ValidateError::InvalidRecord(why)) if packed(&why)));
     }
 }

@@ -133,7 +133,7 @@ pub struct PartitionDeps {
     pub unpacking: Arc<Semaphore>,
 }
 
-/// Batches that are unpacked at a time, to find a record or to be judged: each may take 64 MiB.
+/// Large batches that are decompressed at a time on two cores; more cores get one each, up to 16.
 pub const UNPACKING_MAX: usize = 2;
 
 /// A partition that this broker leads.

@@ -1,28 +1,27 @@
 //! What a batch must be before it is classified and queued: `ProduceRequest.validateRecords`,
 //! `UnifiedLog.analyzeAndValidateRecords` and `LogValidator` of Kafka, as pure functions.
 //!
-//! Uncompressed batches are walked record by record; compressed ones are judged by their header
-//! and their first bytes unless the topic's rules want them unpacked, as compaction does, which
-//! needs keys. Where Kafka fails without a good reason, this refuses: undefined codecs, offset
-//! deltas that are not 0, 1, 2 and so on, producer fields that contradict each other.
+//! Every record is checked, compressed ones after decompression: real clients write wrong headers.
+//! Only `validate=header` trusts the header of a compressed batch. Where Kafka fails without a good
+//! reason, this refuses: undefined codecs, offset deltas that are not 0, 1, 2 and so on, producer
+//! fields that contradict each other.
 
 mod packed;
+mod records;
 
 use bytes::Bytes;
 use store_adapter::batch::{Batch, BatchError, BatchHeader, HEADER_LEN};
 use store_adapter::blob::{Batches, BlobError, single_batch as split};
-use store_adapter::compression::{UNPACKED_MAX, UnpackError, unpack};
-use store_adapter::records::{RecordError, Records};
+use store_adapter::compression::{Compression, UNPACKED_MAX, UnpackError, unpack};
+use store_adapter::records::RecordError;
 
+use self::records::RecordCheck;
 pub use crate::config::{TimestampType, TopicRules};
 
 /// First version of Produce that has zstd.
 const ZSTD_FROM: i16 = 7;
 /// zstd is the last codec that is defined.
 const CODEC_MAX: u8 = 4;
-const NO_TIMESTAMP: i64 = -1;
-/// Records that an answer names one by one; a batch may claim more than its bytes can hold.
-const RECORD_ERRORS_MAX: usize = 65_536;
 
 /// What is wrong with a batch as a whole.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -56,8 +55,10 @@ pub enum InvalidRecord {
     /// A compressed batch with records but without a byte of them.
     #[error("compressed batch without records")]
     NoRecords,
-    /// Compressed records that do not begin as those of their codec.
-    #[error("the records are not of the batch's codec")]
+    /// Compressed records that do not start as their codec requires.
+    #[error(
+        "the records are not in the format of the batch's codec (lz4 needs independent blocks)"
+    )]
     Foreign,
     /// Compressed records that can't be unpacked.
     #[error("{0}")]
@@ -158,6 +159,18 @@ impl From<InvalidRecord> for ValidateError {
     }
 }
 
+impl From<UnpackError> for InvalidRecord {
+    fn from(error: UnpackError) -> Self {
+        Self::Packed(error)
+    }
+}
+
+impl From<RecordError> for InvalidRecord {
+    fn from(error: RecordError) -> Self {
+        Self::Record(error)
+    }
+}
+
 impl From<BlobError> for ValidateError {
     fn from(error: BlobError) -> Self {
         match error {
@@ -226,7 +239,12 @@ impl Single {
 
     /// Whether its records are compressed.
     pub fn is_compressed(&self) -> bool {
-        BatchHeader::read(&self.0).is_ok_and(|header| header.compression() != 0)
+        self.codec() != 0
+    }
+
+    /// Its compression codec; 0 for none.
+    pub(crate) fn codec(&self) -> u8 {
+        BatchHeader::read(&self.0).map_or(0, |header| header.compression())
     }
 
     /// The batch as sent.
@@ -253,39 +271,43 @@ pub struct Valid {
 
 /// Checks a batch against the rules of its topic. The first check that fails decides.
 pub fn batch(single: Single, rules: &TopicRules, now_ms: i64) -> Result<Valid, ValidateError> {
-    batch_within(single, rules, now_ms, &mut { UNPACKED_MAX })
+    batch_within(single, rules, None, now_ms, &mut { UNPACKED_MAX })
 }
 
-/// The same if its records unpack to no more than `room`, from which they are taken.
+/// The same, and recompresses the batch if `recompress` is given. Its records may decompress to at
+/// most `budget` bytes, which are subtracted from it.
 pub(super) fn batch_within(
     single: Single,
     rules: &TopicRules,
+    recompress: Option<Compression>,
     now_ms: i64,
-    room: &mut usize,
+    budget: &mut usize,
 ) -> Result<Valid, ValidateError> {
     let Single(bytes) = single;
     let header = BatchHeader::read(&bytes)?;
     if header.base_offset != 0 {
         return Err(InvalidRecord::BaseOffset(header.base_offset).into());
     }
-    let (len, max) = (bytes.len(), rules.max_message_bytes);
-    if i64::try_from(len).is_ok_and(|len| len > max) {
-        return Err(ValidateError::TooLarge(len, max));
-    }
-    let batch = Batch::parse(bytes)?;
+    check_size(&bytes, rules)?;
+    let mut batch = Batch::parse(bytes)?;
     check_header(&batch)?;
     let check = RecordCheck::new(rules, &header, now_ms);
     let records = batch.bytes().slice(HEADER_LEN..);
-    let max_timestamp = match header.compression() {
-        0 => check.records(&header, &records)?,
-        _ if rules.look_inside() => {
-            let unpacked = unpack(&header, &records, *room);
-            let unpacked = unpacked.map_err(InvalidRecord::Packed)?;
-            *room = room.saturating_sub(unpacked.len());
-            check.records(&header, &unpacked)?
+    if !packed::may_be(header.compression(), &records) {
+        return Err(InvalidRecord::Foreign.into());
+    }
+    let max_timestamp = match recompress {
+        Some(compression) => {
+            let plain = unpack(&header, &records, *budget).map_err(InvalidRecord::Packed)?;
+            let max_timestamp = check.plain(&plain)?;
+            let recompressed = compression.batch(header, &plain);
+            batch = recompressed.map_err(InvalidRecord::Packed)?;
+            check_size(batch.bytes(), rules)?;
+            max_timestamp
         }
-        codec if packed::may_be(codec, &records) => check.header_only(&header)?,
-        _ => return Err(InvalidRecord::Foreign.into()),
+        None if header.compression() == 0 => check.plain(&records)?,
+        None if rules.look_inside() => check.compressed(&records, budget)?,
+        None => check.header_only()?,
     };
     let (len, max) = (batch.bytes().len(), rules.retention.segment_bytes);
     if i64::try_from(len).is_ok_and(|len| len > max) {
@@ -301,6 +323,14 @@ pub(super) fn batch_within(
             log_append_time: Some(now_ms),
         },
     })
+}
+
+fn check_size(batch: &[u8], rules: &TopicRules) -> Result<(), ValidateError> {
+    let (len, max) = (batch.len(), rules.max_message_bytes);
+    if i64::try_from(len).is_ok_and(|len| len > max) {
+        return Err(ValidateError::TooLarge(len, max));
+    }
+    Ok(())
 }
 
 fn check_header(batch: &Batch) -> Result<(), InvalidRecord> {
@@ -329,110 +359,6 @@ fn check_header(batch: &Batch) -> Result<(), InvalidRecord> {
         Ok(())
     } else {
         Err(InvalidRecord::ProducerFields)
-    }
-}
-
-/// The rules that concern single records.
-struct RecordCheck<'a> {
-    rules: &'a TopicRules,
-    now_ms: i64,
-    /// The batch claims that the log set its timestamps.
-    claims_append_time: bool,
-    refused: Vec<RefusedRecord>,
-    timestamp_refused: bool,
-}
-
-impl<'a> RecordCheck<'a> {
-    fn new(rules: &'a TopicRules, header: &BatchHeader, now_ms: i64) -> Self {
-        Self {
-            rules,
-            now_ms,
-            claims_append_time: header.is_log_append_time(),
-            refused: Vec::new(),
-            timestamp_refused: false,
-        }
-    }
-
-    /// Walks the records. Returns the largest timestamp, -1 if there is none.
-    fn records(mut self, header: &BatchHeader, records: &[u8]) -> Result<i64, ValidateError> {
-        let mut header = *header;
-        // The records' own timestamps, whatever the header claims.
-        header.attributes &= !0x08;
-        let records = Records::unpacked(&header, records).map_err(InvalidRecord::Record)?;
-        let mut max_timestamp = NO_TIMESTAMP;
-        for (index, record) in (0..).zip(records) {
-            let record = record.map_err(InvalidRecord::Record)?;
-            if record.offset_delta != index {
-                return Err(InvalidRecord::OffsetDelta {
-                    index,
-                    offset_delta: record.offset_delta,
-                }
-                .into());
-            }
-            max_timestamp = max_timestamp.max(record.timestamp);
-            if self.rules.compact && record.key.is_none() {
-                self.refuse(index, RecordRefusal::NullKey);
-            } else if let Some(why) = self.timestamp(record.timestamp) {
-                self.refuse(index, why);
-            }
-        }
-        self.finish()?;
-        Ok(max_timestamp)
-    }
-
-    /// A compressed batch: the first record's timestamp and the largest are known, keys are not.
-    fn header_only(mut self, header: &BatchHeader) -> Result<i64, ValidateError> {
-        match self.timestamp(header.max_timestamp) {
-            Some(RecordRefusal::TimestampType) => {
-                // Every record has it.
-                for index in 0..header.records_count {
-                    self.refuse(index, RecordRefusal::TimestampType);
-                    if self.refused.len() == RECORD_ERRORS_MAX {
-                        break;
-                    }
-                }
-            }
-            // Which record has it is not known.
-            Some(_) => self.timestamp_refused = true,
-            None => {
-                if let Some(why) = self.timestamp(header.base_timestamp) {
-                    self.refuse(0, why);
-                }
-            }
-        }
-        self.finish()?;
-        Ok(header.max_timestamp)
-    }
-
-    fn timestamp(&self, timestamp: i64) -> Option<RecordRefusal> {
-        let create_time = self.rules.timestamp_type == TimestampType::CreateTime;
-        if !create_time || timestamp == NO_TIMESTAMP {
-            return self
-                .claims_append_time
-                .then_some(RecordRefusal::TimestampType);
-        }
-        let age = self.now_ms.saturating_sub(timestamp);
-        let ahead = timestamp.saturating_sub(self.now_ms);
-        let refused =
-            age > self.rules.timestamp_before_max_ms || ahead > self.rules.timestamp_after_max_ms;
-        refused.then_some(RecordRefusal::Timestamp(timestamp))
-    }
-
-    fn refuse(&mut self, index: i32, why: RecordRefusal) {
-        self.timestamp_refused |= why != RecordRefusal::NullKey;
-        if self.refused.len() < RECORD_ERRORS_MAX {
-            self.refused.push(RefusedRecord { index, why });
-        }
-    }
-
-    fn finish(self) -> Result<(), ValidateError> {
-        if self.timestamp_refused {
-            Err(ValidateError::InvalidTimestamp(self.refused))
-        } else if self.refused.is_empty() {
-            Ok(())
-        } else {
-            Err(ValidateError::InvalidRecords(self.refused))
-        }
     }
 }
 

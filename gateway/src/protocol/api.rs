@@ -192,9 +192,7 @@ stored bytes are sent as they are.";
                 "Classic protocol: member ids first (KIP-394), static members (KIP-345), \
 skip_assignment (KIP-814).";
             Heartbeat, 12, 0..=4, 0, kp::HeartbeatRequest, kp::HeartbeatResponse,
-                "Membership is in memory: after a restart members are told 25 and join again. \
-                 So is who names a static member by its id of before, until another takes the \
-                 member's place (82).";
+                "Members keep their generation and assignment across a restart.";
             LeaveGroup, 13, 0..=5, 0, kp::LeaveGroupRequest, kp::LeaveGroupResponse,
                 "Several members from v3, also by group instance id alone.";
             SyncGroup, 14, 0..=5, 0, kp::SyncGroupRequest, kp::SyncGroupResponse,
@@ -203,8 +201,7 @@ Kafka never answers it. Answered when all that was accepted of the group before 
 15 where that fails, as in Kafka.";
             DescribeGroups, 15, 0..=6, 0, kp::DescribeGroupsRequest,
                 Wide<kp::DescribeGroupsResponse>,
-                "A group that is not there is Dead to v5 and 69 from v6. One whose members a \
-restart forgot is in PreparingRebalance for a minute, or until one is back.";
+                "A group that is not there is Dead to v5 and 69 from v6.";
             ListGroups, 16, 0..=5, 0, kp::ListGroupsRequest, Wide<kp::ListGroupsResponse>,
                 "By state from v4, by type from v5.";
             ApiVersions, 18, 0..=4, 0, kp::ApiVersionsRequest, kp::ApiVersionsResponse,
@@ -240,10 +237,16 @@ asked. v2 needs a newer schema than the decoder has.";
             TxnOffsetCommit, 28, 0..=5, 0,
                 kp::TxnOffsetCommitRequest, kp::TxnOffsetCommitResponse,
                 "Fsynced before it is answered; seen when the transaction commits.";
+            DescribeAcls, 29, 1..=3, 1, kp::DescribeAclsRequest, kp::DescribeAclsResponse,
+                "SECURITY_DISABLED (54): there is no authorizer.";
+            CreateAcls, 30, 1..=3, 1, kp::CreateAclsRequest, kp::CreateAclsResponse,
+                "SECURITY_DISABLED (54).";
+            DeleteAcls, 31, 1..=3, 1, kp::DeleteAclsRequest, kp::DeleteAclsResponse,
+                "SECURITY_DISABLED (54).";
             DescribeConfigs, 32, 1..=4, 1,
                 kp::DescribeConfigsRequest, Wide<kp::DescribeConfigsResponse>,
                 "Topics and this broker, with every config that Kafka lists; \
-                 what has no effect says so.";
+                 what has no effect says so. Groups, loggers and client metrics have none.";
             AlterConfigs, 33, 0..=2, 0, kp::AlterConfigsRequest, kp::AlterConfigsResponse,
                 "Topics and brokers; configs that are not named are as if they had not been set.";
             DescribeLogDirs, 35, 1..=4, 1,
@@ -268,6 +271,14 @@ the decoder has; it only adds cordoning.";
                 "None is ever under way.";
             OffsetDelete, 47, 0..=0, 0, kp::OffsetDeleteRequest, kp::OffsetDeleteResponse,
                 "Not of topics that a member is subscribed to: 86.";
+            DescribeClientQuotas, 48, 0..=1, 0,
+                kp::DescribeClientQuotasRequest, kp::DescribeClientQuotasResponse,
+                "An empty list: there are no quotas.";
+            DescribeUserScramCredentials, 50, 0..=0, 0,
+                kp::DescribeUserScramCredentialsRequest, kp::DescribeUserScramCredentialsResponse,
+                "An empty list; RESOURCE_NOT_FOUND (91) for a named user.";
+            DescribeQuorum, 55, 0..=2, 0, kp::DescribeQuorumRequest, kp::DescribeQuorumResponse,
+                "The controller is the only voter.";
             UpdateFeatures, 57, 0..=2, 0,
                 kp::UpdateFeaturesRequest, kp::UpdateFeaturesResponse,
                 "`transaction.version`, 0 to 2, and `group.version`, 0; durable and in force \
@@ -292,7 +303,7 @@ the decoder has; it only adds cordoning.";
                 "35 for each group: `group.version` is 0; clients ask DescribeGroups then.";
             ListConfigResources, 74, 0..=1, 0,
                 kp::ListConfigResourcesRequest, Wide<kp::ListConfigResourcesResponse>,
-                "Topics and this broker: nothing else has configs.";
+                "Topics, this broker and its loggers.";
             DescribeTopicPartitions, 75, 0..=0, 0,
                 kp::DescribeTopicPartitionsRequest, Wide<kp::DescribeTopicPartitionsResponse>,
                 "Pages of at most 2000 partitions.";

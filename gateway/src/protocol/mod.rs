@@ -6,6 +6,7 @@ pub mod admitted;
 pub mod answer_budget;
 pub mod api;
 pub mod features;
+pub(crate) mod re2;
 pub mod request_budget;
 pub(crate) mod topic_error;
 pub mod turns;

@@ -112,19 +112,14 @@ fn topic_configs(text: &mut String) {
         }
     }
     text.push_str(
-        "\nThese have no mechanism yet. The values below, which are what happens anyhow, are \
-         accepted;\nall others are refused with 40 INVALID_CONFIG.\n\n\
-         | config | accepted | what it is for |\n|---|---|---|\n",
+        "\nThese have no effect. A valid value is stored and described, and the first topic that \
+         sets one is logged.\n\n\
+         | config | what it is for in Kafka |\n|---|---|\n",
     );
-    for key in TOPIC_KEYS {
-        let Use::Fixed(also) = key.usage else {
-            continue;
-        };
-        let default = match key.default {
-            "" => "empty".to_owned(),
-            value => format!("`{value}`"),
-        };
-        let also = also.map_or_else(String::new, |value| format!(", `{value}`"));
-        writeln!(text, "| `{}` | {default}{also} | {} |", key.name, key.doc).unwrap();
+    for key in TOPIC_KEYS
+        .iter()
+        .filter(|key| matches!(key.usage, Use::Fixed(_)))
+    {
+        writeln!(text, "| `{}` | {} |", key.name, key.doc).unwrap();
     }
 }

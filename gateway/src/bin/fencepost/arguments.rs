@@ -1,10 +1,11 @@
 //! Arguments, and the settings that they, the environment and the file make together.
 
-use std::path::PathBuf;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, CommandFactory, Parser, Subcommand};
 use gateway::config::{
-    Config, ConfigError, FileForm, Origin, Settings, Unused, read_environment, read_file,
+    Config, ConfigError, FileForm, Origin, Setting, Settings, Unused, read_environment, read_file,
 };
 
 use crate::commands::completions::Completions;
@@ -103,12 +104,45 @@ pub(super) struct Sources {
     /// Set any key of the configuration; can be repeated
     #[arg(long = "override", value_name = "KEY=VALUE")]
     overrides: Vec<String>,
+    /// Replace the default of a key, below the file and the environment; can be repeated
+    #[arg(long = "default", value_name = "KEY=VALUE", value_parser = key_and_value)]
+    defaults: Vec<(String, String)>,
     /// Log lines: pretty, json, logfmt (logging.format) [default: pretty on a terminal, else json]
     #[arg(long, value_name = "FORMAT")]
     log_format: Option<String>,
     /// What is logged: LEVEL or TARGET=LEVEL,... (logging.filter; also RUST_LOG) [default: info]
     #[arg(long, value_name = "FILTER")]
     log: Option<String>,
+}
+
+fn key_and_value(text: &str) -> Result<(String, String), &'static str> {
+    let (key, value) = text.split_once('=').ok_or("must be KEY=VALUE")?;
+    Ok((key.trim().to_owned(), value.to_owned()))
+}
+
+/// The environment of this process. Bytes that are not UTF-8 become U+FFFD.
+pub(super) fn environment() -> impl Iterator<Item = (String, String)> {
+    let lossy = |text: OsString| text.to_string_lossy().into_owned();
+    std::env::vars_os().map(move |(name, value)| (lossy(name), lossy(value)))
+}
+
+/// The error for a first argument that is meant as a command but is none. It would be taken for the
+/// name of a configuration file.
+pub(super) fn unknown_command() -> Option<String> {
+    let word = std::env::args_os().nth(1)?.into_string().ok()?;
+    let program = <Arguments as CommandFactory>::command();
+    let is_known = word == "help" || program.find_subcommand(&word).is_some();
+    if is_known || word.starts_with('-') || word.contains(['.', '/']) || Path::new(&word).is_file()
+    {
+        return None;
+    }
+    let names = program.get_subcommands().map(clap::Command::get_name);
+    let scored = names.map(|name| (strsim::jaro_winkler(&word.to_lowercase(), name), name));
+    let hint = match scored.max_by(|a, b| a.0.total_cmp(&b.0)) {
+        Some((score, name)) if score > 0.7 => format!("Did you mean '{name}'?"),
+        _ => "There is no such configuration file either; see 'fencepost --help'.".to_owned(),
+    };
+    Some(format!("unknown command '{word}'. {hint}"))
 }
 
 impl Arguments {
@@ -126,6 +160,9 @@ impl Sources {
     ) -> Result<Settings, ConfigError> {
         let environment: Vec<_> = environment.into_iter().collect();
         let mut settings = Settings::default();
+        for (key, value) in &self.defaults {
+            settings.set(key, value, Origin::DEFAULT_FLAG);
+        }
         if let Some(file) = &self.config {
             let form = if self.properties {
                 FileForm::Properties
@@ -138,7 +175,7 @@ impl Sources {
             let origin = Origin::Environment(name.clone());
             settings.set("logging.filter", filter, origin);
         }
-        read_environment(&mut settings, environment);
+        read_environment(&mut settings, environment.clone());
         for text in &self.overrides {
             let (key, value) = text
                 .split_once('=')
@@ -165,6 +202,16 @@ impl Sources {
         }
         if self.enable_faults {
             settings.set("enable.faults", "true", Origin::Flag("--enable-faults"));
+        }
+        settings.complete(&environment);
+        let is_mangled = |setting: &Setting| {
+            matches!(setting.origin, Origin::Environment(_)) && setting.value.contains('\u{fffd}')
+        };
+        if let Some((key, _)) = settings
+            .all_given()
+            .find(|(_, setting)| is_mangled(setting))
+        {
+            return Err(settings.refuse(key, "valid UTF-8"));
         }
         Ok(settings)
     }

@@ -23,6 +23,9 @@ use output::Failure;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    if let Some(why) = arguments::unknown_command() {
+        return output::finish(Err(Failure::Usage(why)));
+    }
     // Wrong arguments end the process here, with code 2.
     match Arguments::parse().command() {
         Command::Serve(serve) => serve::run(&serve),

@@ -1,7 +1,7 @@
 //! Names of keys, and names that are nearly one.
 
 use super::super::ignored::FAMILIES;
-use super::{Effect, Key, all};
+use super::{Effect, Key, all, kafka};
 
 /// The row of a name or alias.
 pub fn find(name: &str) -> Option<&'static Key> {
@@ -18,8 +18,15 @@ pub fn ignored_because(name: &str) -> Option<&'static str> {
         None => FAMILIES
             .iter()
             .find(|(prefix, _)| name.starts_with(prefix))
+            .filter(|_| !is_typo(name))
             .map(|(_, why)| *why),
     }
+}
+
+/// Whether a name that Kafka does not have is nearly one of ours.
+fn is_typo(name: &str) -> bool {
+    let near = |known| distance(name, known) <= 3;
+    kafka::find(name).is_none() && closest(name).is_some_and(near)
 }
 
 /// The known name that `name` is most likely a typing mistake of.

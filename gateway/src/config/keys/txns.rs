@@ -14,7 +14,7 @@ pub(super) const KEYS: &[Key] = &[
     ),
     used(
         "transaction.state.log.num.partitions",
-        Kind::Choice(&["50"]),
+        Kind::Int { min: 50, max: 50 },
         "50",
         "Slots of transactional ids; a volume has 50.",
     ),

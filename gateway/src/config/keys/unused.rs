@@ -1,6 +1,6 @@
 //! Keys that are accepted and have no effect.
 
-use super::super::ignored::{NO_CLASSES, NO_RECOMPRESSION, NO_THREADS, PLAINTEXT};
+use super::super::ignored::{NO_CLASSES, NO_THREADS, PLAINTEXT};
 use super::{Key, ignored};
 
 pub(super) const KEYS: &[Key] = &[
@@ -39,15 +39,11 @@ pub(super) const KEYS: &[Key] = &[
         "a Produce waits for its coordinator, which is not asked again",
     ),
     ignored("background.threads", NO_THREADS),
-    ignored("config.providers", NO_CLASSES),
     ignored(
         "controlled.shutdown.enable",
         "there are no leaders to move elsewhere before a stop",
     ),
     ignored("cordoned.log.dirs", "there is one directory"),
-    ignored("compression.gzip.level", NO_RECOMPRESSION),
-    ignored("compression.lz4.level", NO_RECOMPRESSION),
-    ignored("compression.zstd.level", NO_RECOMPRESSION),
     ignored("broker.rack", "there are no replicas to place"),
     ignored("reserved.broker.max.id", "node ids are always given"),
     ignored("broker.id.generation.enable", "node ids are always given"),

@@ -47,10 +47,10 @@ impl ConfigType {
 /// What happens to a value.
 #[derive(Clone, Copy)]
 pub enum Use {
-    /// It takes effect by changing the rules of the topic, or is refused.
+    /// It takes effect. The function checks it, and applies it if the rules of a topic hold it.
     Rules(fn(&mut TopicRules, &str) -> Result<(), String>),
-    /// Kafka's default and this value, if there is one, are what happens anyhow; any other value is
-    /// refused until its mechanism is there.
+    /// It is checked, stored and described, but has no effect. The broker always behaves as with
+    /// Kafka's default, and as with this value if there is one.
     Fixed(Option<&'static str>),
 }
 
@@ -80,7 +80,7 @@ pub struct TopicKey {
     pub usage: Use,
 }
 
-const ANYHOW: Use = Use::Fixed(None);
+const NO_EFFECT: Use = Use::Fixed(None);
 
 macro_rules! keys {
     ($($name:literal $kind:ident $default:literal $broker:expr, $usage:expr, $doc:literal;)*) => {
@@ -100,32 +100,36 @@ keys! {
     "cleanup.policy" List "delete" Some("log.cleanup.policy"), Use::Rules(served::cleanup_policy),
         "How old records go: delete, by age and size; compact, for a newer one of their key; \
          both; or, if it is empty, not at all.";
-    "compression.gzip.level" Int "-1" Some("compression.gzip.level"), ANYHOW,
-        "Level of gzip, if the broker compressed.";
-    "compression.lz4.level" Int "9" Some("compression.lz4.level"), ANYHOW,
-        "Level of lz4, if the broker compressed.";
-    "compression.type" String "producer" Some("compression.type"), ANYHOW,
-        "The codec of stored batches; producer keeps them as they were sent.";
-    "compression.zstd.level" Int "3" Some("compression.zstd.level"), ANYHOW,
-        "Level of zstd, if the broker compressed.";
+    "compression.gzip.level" Int "-1" Some("compression.gzip.level"),
+        Use::Rules(|_, value| served::as_of_broker("compression.gzip.level", value)),
+        "The level when the broker recompresses with gzip.";
+    "compression.lz4.level" Int "9" Some("compression.lz4.level"),
+        Use::Rules(|_, value| served::as_of_broker("compression.lz4.level", value)),
+        "The level when the broker recompresses with lz4.";
+    "compression.type" String "producer" Some("compression.type"),
+        Use::Rules(|_, value| served::as_of_broker("compression.type", value)),
+        "The codec of stored batches; others are recompressed. producer keeps them as sent.";
+    "compression.zstd.level" Int "3" Some("compression.zstd.level"),
+        Use::Rules(|_, value| served::as_of_broker("compression.zstd.level", value)),
+        "The level when the broker recompresses with zstd.";
     "delete.retention.ms" Long "86400000" Some("log.cleaner.delete.retention.ms"),
         Use::Rules(served::delete_retention_ms),
         "How long compaction keeps a tombstone once it is the only record of its key.";
-    "file.delete.delay.ms" Long "60000" Some("log.segment.delete.delay.ms"), ANYHOW,
+    "file.delete.delay.ms" Long "60000" Some("log.segment.delete.delay.ms"), NO_EFFECT,
         "How long a file that is not needed any more stays.";
-    "flush.messages" Long "9223372036854775807" Some("log.flush.interval.messages"), ANYHOW,
+    "flush.messages" Long "9223372036854775807" Some("log.flush.interval.messages"), NO_EFFECT,
         "Records between two forced flushes; here flush.policy decides.";
-    "flush.ms" Long "9223372036854775807" None, ANYHOW,
+    "flush.ms" Long "9223372036854775807" None, NO_EFFECT,
         "Time between two forced flushes; here flush.policy decides.";
-    "follower.replication.throttled.replicas" List "" None, ANYHOW,
+    "follower.replication.throttled.replicas" List "" None, NO_EFFECT,
         "Followers whose copying is slowed down.";
-    "index.interval.bytes" Int "4096" Some("log.index.interval.bytes"), ANYHOW,
+    "index.interval.bytes" Int "4096" Some("log.index.interval.bytes"), NO_EFFECT,
         "Bytes of records between two entries of the offset index.";
-    "leader.replication.throttled.replicas" List "" None, ANYHOW,
+    "leader.replication.throttled.replicas" List "" None, NO_EFFECT,
         "Leaders whose copying is slowed down.";
-    "local.retention.bytes" Long "-2" Some("log.local.retention.bytes"), ANYHOW,
+    "local.retention.bytes" Long "-2" Some("log.local.retention.bytes"), NO_EFFECT,
         "Size kept here when older records lie in tiered storage.";
-    "local.retention.ms" Long "-2" Some("log.local.retention.ms"), ANYHOW,
+    "local.retention.ms" Long "-2" Some("log.local.retention.ms"), NO_EFFECT,
         "Time kept here when older records lie in tiered storage.";
     "max.compaction.lag.ms" Long "9223372036854775807" Some("log.cleaner.max.compaction.lag.ms"),
         Use::Rules(served::max_compaction_lag_ms),
@@ -149,15 +153,15 @@ keys! {
     "min.compaction.lag.ms" Long "0" Some("log.cleaner.min.compaction.lag.ms"),
         Use::Rules(served::min_compaction_lag_ms),
         "How long compaction leaves a record alone.";
-    "min.insync.replicas" Int "1" Some("min.insync.replicas"), ANYHOW,
+    "min.insync.replicas" Int "1" Some("min.insync.replicas"), NO_EFFECT,
         "Replicas that must have a batch before acks=all is answered.";
-    "preallocate" Boolean "false" Some("log.preallocate"), ANYHOW,
+    "preallocate" Boolean "false" Some("log.preallocate"), NO_EFFECT,
         "Whether files get their size when they are made.";
-    "remote.log.copy.disable" Boolean "false" None, ANYHOW,
+    "remote.log.copy.disable" Boolean "false" None, NO_EFFECT,
         "Whether nothing more is copied to tiered storage.";
-    "remote.log.delete.on.disable" Boolean "false" None, ANYHOW,
+    "remote.log.delete.on.disable" Boolean "false" None, NO_EFFECT,
         "Whether records in tiered storage go when it is switched off.";
-    "remote.storage.enable" Boolean "false" None, ANYHOW,
+    "remote.storage.enable" Boolean "false" None, NO_EFFECT,
         "Whether older records move to tiered storage.";
     "retention.bytes" Long "-1" Some("log.retention.bytes"), Use::Rules(served::retention_bytes),
         "Size of a partition beyond which its oldest records go; -1 is no limit.";
@@ -165,20 +169,31 @@ keys! {
         "Age beyond which records go, by their timestamps; -1 is no limit.";
     "segment.bytes" Int "1073741824" Some("log.segment.bytes"), Use::Rules(served::segment_bytes),
         "Size of a segment, which goes as a whole; journal.segment.bytes sizes the files.";
-    "segment.index.bytes" Int "10485760" Some("log.index.size.max.bytes"), ANYHOW,
+    "segment.index.bytes" Int "10485760" Some("log.index.size.max.bytes"), NO_EFFECT,
         "Size of an index file.";
-    "segment.jitter.ms" Long "0" None, ANYHOW,
+    "segment.jitter.ms" Long "0" None, NO_EFFECT,
         "Random part of the time after which a file is closed.";
     "segment.ms" Long "604800000" Some("log.roll.ms"), Use::Rules(served::segment_ms),
         "How far the timestamps of a segment reach.";
-    "unclean.leader.election.enable" Boolean "false" Some("unclean.leader.election.enable"), ANYHOW,
-        "Whether a replica that lacks records may lead.";
+    "unclean.leader.election.enable" Boolean "false" Some("unclean.leader.election.enable"),
+        NO_EFFECT, "Whether a replica that lacks records may lead.";
 }
 
 /// The row of a name.
 pub fn find(name: &str) -> Option<&'static TopicKey> {
-    TOPIC_KEYS.iter().find(|key| key.name == name)
+    let mut all = TOPIC_KEYS.iter().chain([&INTERNAL]);
+    all.find(|key| key.name == name)
 }
+
+/// Kafka accepts it, but lists it only where it is set.
+pub(crate) const INTERNAL: TopicKey = TopicKey {
+    name: "internal.segment.bytes",
+    config_type: ConfigType::Int,
+    default: "",
+    broker: None,
+    doc: "Segment size for Kafka's own tests.",
+    usage: NO_EFFECT,
+};
 
 /// The row whose value for topics that set none is a broker's config of this name: what can be set
 /// of a broker that runs.

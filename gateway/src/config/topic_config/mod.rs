@@ -1,18 +1,21 @@
-//! Topic configs, by Kafka's names: what is stored takes effect, or is refused. Never ignored.
+//! Topic configs, by Kafka's names. Every valid config of Kafka's is accepted, also one that has
+//! no effect here.
 
 pub mod keys;
 mod served;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use store_adapter::compression::Compression;
+
 use self::keys::{ConfigType, TopicKey, Use};
-use crate::config;
-use crate::config::CompactionRules;
-use crate::config::TopicRules;
+use crate::config::keys::{kafka, ranges};
+use crate::config::{self, CompactionRules, TopicRules};
 use crate::protocol::topic_error::TopicError;
 
 pub use self::keys::TOPIC_KEYS;
 pub use self::served::millionths;
+pub(super) use self::served::policies;
 
 /// What a client wants of one config.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,8 +43,7 @@ pub struct Applied {
 /// The rules of a topic: the broker's defaults with the topic's configs over them.
 ///
 /// # Errors
-/// [`TopicError::InvalidConfig`] for the first config that is not known, not valid, or asks for
-/// what is not there.
+/// [`TopicError::InvalidConfig`] for the first config that is unknown or invalid.
 pub fn rules(
     defaults: &TopicRules,
     configs: &BTreeMap<String, String>,
@@ -56,7 +58,8 @@ pub fn rules(
 /// The same for configs that are stored, whatever they are.
 pub fn applied(defaults: &TopicRules, configs: &BTreeMap<String, String>) -> Applied {
     let find = |name: &str, _: &str| {
-        keys::find(name).ok_or_else(|| format!("Unknown topic config name: {name}"))
+        let key = keys::find(name).map(Some);
+        key.ok_or_else(|| format!("Unknown topic config name: {name}"))
     };
     let lags = ["min.compaction.lag.ms", "max.compaction.lag.ms"];
     apply_all(defaults, configs, find, lags)
@@ -66,17 +69,18 @@ pub fn applied(defaults: &TopicRules, configs: &BTreeMap<String, String>) -> App
 /// over what it was started with.
 pub fn applied_to_broker(started: &TopicRules, configs: &BTreeMap<String, String>) -> Applied {
     let find = |name: &str, value: &str| {
-        let key = keys::find_dynamic(name)
-            .ok_or_else(|| format!("Cannot update these configs dynamically: {name}"))?;
+        let Some(key) = keys::find_dynamic(name) else {
+            return check_other_of_broker(name, value.trim()).map(|()| None);
+        };
         if value.len() > DYNAMIC_LEN_MAX {
             let why = format!("{name} has more than {DYNAMIC_LEN_MAX} bytes");
             return Err(why);
         }
         // A topic may keep its records for no time at all, a broker not.
         let nothing = name == "log.retention.ms" && keys::same(key.config_type, value, "0");
-        match config::check_value(name, value) {
+        match config::check_value(name, value.trim()) {
             Ok(()) if nothing => Err(invalid(name, value, "allowed is -1, or at least 1")),
-            Ok(()) => Ok(key),
+            Ok(()) => Ok(Some(key)),
             Err(allowed) => Err(invalid(name, value, &format!("allowed is {allowed}"))),
         }
     };
@@ -87,22 +91,50 @@ pub fn applied_to_broker(started: &TopicRules, configs: &BTreeMap<String, String
     apply_all(started, configs, find, lags)
 }
 
+/// Checks a dynamic broker config that is no default of topics. As in Kafka, an unknown one is
+/// accepted.
+fn check_other_of_broker(name: &str, value: &str) -> Result<(), String> {
+    if let Some(config_type) = ranges::dynamic_type(name) {
+        return ranges::check(name, config_type, value).map_err(|why| invalid(name, value, &why));
+    }
+    let is_known = kafka::find(name).is_some() || config::keys::find(name).is_some();
+    if is_known || name.starts_with("listener.name.") {
+        return Err(format!("Cannot update these configs dynamically: {name}"));
+    }
+    Ok(())
+}
+
+/// Whether a topic config at this value asks for something that does not happen here.
+pub(crate) fn has_no_effect(key: &TopicKey, value: &str) -> bool {
+    matches!(key.usage, Use::Fixed(_)) && !keys::same(key.config_type, value.trim(), key.default)
+}
+
+/// How a topic stores batches; `None` keeps the producer's codec. `value_of` returns the value in
+/// effect for a key.
+pub(crate) fn compression<'a>(value_of: impl Fn(&str) -> Option<&'a str>) -> Option<Compression> {
+    let name = value_of("compression.type")?.trim();
+    let mut codecs = (0..).zip(["uncompressed", "gzip", "snappy", "lz4", "zstd"]);
+    let compression = Compression::new(codecs.find(|(_, known)| *known == name)?.0);
+    let level = value_of(&format!("compression.{name}.level"));
+    let level = level.and_then(|level| level.trim().parse().ok());
+    Some(level.map_or(compression, |level| compression.with_level(level)))
+}
+
 /// Longest value of a config of a broker that is set while it runs, in bytes.
 const DYNAMIC_LEN_MAX: usize = 100;
 
 fn apply_all(
     defaults: &TopicRules,
     configs: &BTreeMap<String, String>,
-    find: impl Fn(&str, &str) -> Result<&'static TopicKey, String>,
+    find: impl Fn(&str, &str) -> Result<Option<&'static TopicKey>, String>,
     [min, max]: [&str; 2],
 ) -> Applied {
     let mut rules = defaults.clone();
     let configs = configs.iter();
     let mut refused: Vec<String> = configs
-        .filter_map(|(name, value)| {
-            let key = find(name, value);
-            key.and_then(|key| apply(&mut rules, key, (name, value)))
-                .err()
+        .filter_map(|(name, value)| match find(name, value) {
+            Ok(key) => apply(&mut rules, key?, (name, value)).err(),
+            Err(why) => Some(why),
         })
         .collect();
     let CompactionRules {
@@ -127,8 +159,8 @@ fn apply(
     (name, value): (&str, &str),
 ) -> Result<(), String> {
     let used = match key.usage {
-        Use::Rules(set) => set(rules, value),
-        Use::Fixed(also) => fixed(key, also, value),
+        Use::Rules(set) => set(rules, value.trim()),
+        Use::Fixed(_) => ranges::check(key.name, key.config_type, value.trim()),
     };
     used.map_err(|why| invalid(name, value, &why))
 }
@@ -146,19 +178,6 @@ pub fn check_change(before: &Applied, after: &Applied) -> Result<(), String> {
     let mut refused = after.refused.iter();
     let why = refused.find(|why| !before.refused.contains(why));
     why.cloned().map_or(Ok(()), Err)
-}
-
-/// A value whose mechanism is not there is refused, unless it changes nothing.
-fn fixed(key: &TopicKey, also: Option<&'static str>, value: &str) -> Result<(), String> {
-    let same = |to: &str| keys::same(key.config_type, value.trim(), to);
-    if same(key.default) || also.is_some_and(same) {
-        return Ok(());
-    }
-    let or = also.map_or_else(String::new, |also| format!(" or {also}"));
-    Err(format!(
-        "this broker serves only {:?}{or} so far",
-        key.default
-    ))
 }
 
 /// Configs after `ops`, of what has the keys that `find` finds; what was set before and is not

@@ -1,7 +1,6 @@
 //! The topic configs that change the rules of a topic.
 
-use crate::config::WHOLE;
-use crate::config::{TimestampType, TopicRules};
+use crate::config::{TimestampType, TopicRules, WHOLE, check_value};
 
 pub(super) fn max_message_bytes(rules: &mut TopicRules, value: &str) -> Result<(), String> {
     rules.max_message_bytes = number(value, 0, i64::from(i32::MAX))?;
@@ -49,21 +48,23 @@ pub(super) fn segment_ms(rules: &mut TopicRules, value: &str) -> Result<(), Stri
 }
 
 pub(super) fn cleanup_policy(rules: &mut TopicRules, value: &str) -> Result<(), String> {
-    let (mut compact, mut delete) = (0, 0);
-    // None at all: nothing goes but by DeleteRecords.
-    let named = (!value.trim().is_empty()).then(|| value.split(','));
-    for policy in named.into_iter().flatten().map(str::trim) {
-        match policy {
-            "compact" => compact += 1,
-            "delete" => delete += 1,
-            _ => return Err("must be compact, delete, both, or none".to_owned()),
-        }
-    }
-    if compact > 1 || delete > 1 {
-        return Err("must not name a policy twice".to_owned());
-    }
-    (rules.compact, rules.delete) = (compact > 0, delete > 0);
+    (rules.compact, rules.delete) =
+        policies(value).ok_or("must be compact, delete, both, or none")?;
     Ok(())
+}
+
+/// Whether a cleanup policy has `compact`, and whether it has `delete`; `None` if it is invalid.
+pub(in crate::config) fn policies(value: &str) -> Option<(bool, bool)> {
+    let mut named = value.split(',').map(str::trim);
+    let has = |policy| named.clone().any(|one| one == policy);
+    let found = (has("compact"), has("delete"));
+    // With neither, only DeleteRecords deletes.
+    (value.is_empty() || named.all(|one| matches!(one, "compact" | "delete"))).then_some(found)
+}
+
+/// Checks a value against the broker's key of the same name.
+pub(super) fn as_of_broker(name: &str, value: &str) -> Result<(), String> {
+    check_value(name, value).map_err(|allowed| format!("must be {allowed}"))
 }
 
 pub(super) fn delete_retention_ms(rules: &mut TopicRules, value: &str) -> Result<(), String> {

@@ -97,16 +97,15 @@ fn compaction_takes_what_kafka_takes() {
 }
 
 #[test]
-fn what_has_no_effect_is_refused() {
+fn invalid_values_are_rejected() {
     for (name, value) in [
         ("retention.ms", "-2"),
         ("retention.bytes", "many"),
         ("segment.bytes", "1048575"),
         ("segment.bytes", "2147483648"),
         ("segment.ms", "0"),
-        ("segment.jitter.ms", "1"),
+        ("segment.jitter.ms", "-1"),
         ("cleanup.policy", "sweep"),
-        ("cleanup.policy", "compact,compact"),
         ("cleanup.policy", ","),
         ("cleanup.policy", "delete,"),
         ("delete.retention.ms", "-1"),
@@ -114,12 +113,12 @@ fn what_has_no_effect_is_refused() {
         ("max.compaction.lag.ms", "0"),
         ("min.cleanable.dirty.ratio", "1.1"),
         ("min.cleanable.dirty.ratio", "-0.1"),
-        ("compression.type", "gzip"),
+        ("compression.type", "brotli"),
         ("max.message.bytes", "-1"),
         ("max.message.bytes", "many"),
         ("message.timestamp.type", "createtime"),
         ("min.cleanable.dirty.ratio", "NaN"),
-        ("preallocate", "true"),
+        ("preallocate", "yes"),
         ("no.such.key", "1"),
     ] {
         let error = with(name, value).unwrap_err();
@@ -195,17 +194,7 @@ fn a_broker_takes_the_keys_that_topics_have_and_the_values_that_it_starts_with()
             "Cannot update these configs dynamically",
         ),
         (
-            "retention.ms",
-            "1",
-            "Cannot update these configs dynamically",
-        ),
-        (
             "log.retention.hours",
-            "1",
-            "Cannot update these configs dynamically",
-        ),
-        (
-            "no.such.key",
             "1",
             "Cannot update these configs dynamically",
         ),
@@ -213,7 +202,10 @@ fn a_broker_takes_the_keys_that_topics_have_and_the_values_that_it_starts_with()
         ("log.retention.ms", "-2", "Invalid value -2"),
         ("log.segment.bytes", "1048575", "Invalid value 1048575"),
         ("log.cleanup.policy", "sweep", "Invalid value sweep"),
-        ("compression.type", "zstd", "Invalid value zstd"),
+        ("compression.type", "zip", "Invalid value zip"),
+        ("num.io.threads", "0", "Invalid value 0"),
+        ("flush.policy", "os", "Cannot update"),
+        ("listener.name.a.ssl.key.password", "x", "Cannot update"),
         ("log.cleaner.max.compaction.lag.ms", "0", "Invalid value 0"),
     ] {
         let applied = applied_to_broker(&TopicRules::default(), &configs(&[(name, value)]));

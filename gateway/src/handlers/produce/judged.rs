@@ -1,4 +1,4 @@
-//! Batches that have to be unpacked are judged before anything of their request is ordered.
+//! Batches that are decompressed or recompressed are validated before their request is ordered.
 
 use std::collections::BTreeMap;
 
@@ -22,13 +22,8 @@ impl Unordered {
         let mut room = UNPACKED_ON_WORKER_MAX;
         let topics = self.request.topic_data.iter().zip(&self.hosted);
         for (t, (topic, hosted)) in topics.enumerate() {
-            let Some(hosted) = hosted
-                .as_ref()
-                .ok()
-                .filter(|hosted| hosted.rules.look_inside())
-            else {
-                continue;
-            };
+            let Ok(hosted) = hosted else { continue };
+            let rules = &hosted.rules;
             for (p, data) in topic.partition_data.iter().enumerate() {
                 let records = data.records.as_ref();
                 let single = validate::single_batch(records, self.context.version);
@@ -36,12 +31,22 @@ impl Unordered {
                 else {
                     continue;
                 };
-                if !single.is_compressed() || self.duplicates.contains(&(t, p)) {
+                let recompress = hosted.compression.filter(|to| to.codec != single.codec());
+                let decompress = single.is_compressed() && rules.look_inside();
+                if !(decompress || recompress.is_some()) || self.duplicates.contains(&(t, p)) {
                     continue;
                 }
                 let now_ms = self.broker.env().clock.wall_ms();
-                let verdict = partition.judge_batch(&single, &hosted.rules, now_ms, &mut room);
-                judged.insert((t, p), verdict.await);
+                let verdict = if recompress.is_some() {
+                    partition
+                        .validate_on_thread(&single, rules, recompress, now_ms)
+                        .await
+                } else {
+                    partition
+                        .judge_batch(&single, rules, now_ms, &mut room)
+                        .await
+                };
+                judged.insert((t, p), verdict);
             }
         }
         self.judged = judged;

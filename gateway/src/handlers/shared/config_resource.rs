@@ -14,6 +14,12 @@ use crate::handlers::error_code;
 pub(crate) const TOPIC: i8 = 2;
 /// Brokers.
 pub(crate) const BROKER: i8 = 4;
+/// The loggers of a broker.
+pub(crate) const BROKER_LOGGER: i8 = 8;
+/// Subscriptions to the metrics of clients.
+pub(crate) const CLIENT_METRICS: i8 = 16;
+/// Groups.
+pub(crate) const GROUP: i8 = 32;
 
 /// A resource whose configs are served here.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -61,6 +67,18 @@ pub(crate) fn find(broker: &Broker, kind: i8, name: &str) -> Result<Resource, Re
         other => Err(invalid(format!(
             "Configs of resource type {other} are not served"
         ))),
+    }
+}
+
+/// Whether this is a valid resource of a type that has no configs here.
+pub(crate) fn has_no_configs(broker: &Broker, kind: i8, name: &str) -> Result<bool, Refusal> {
+    match kind {
+        BROKER_LOGGER | CLIENT_METRICS | GROUP if name.is_empty() => Err(Refusal::new(
+            ResponseError::InvalidRequest,
+            "The resource name must not be empty",
+        )),
+        BROKER_LOGGER => find(broker, BROKER, name).map(|_| true),
+        _ => Ok(matches!(kind, CLIENT_METRICS | GROUP)),
     }
 }
 

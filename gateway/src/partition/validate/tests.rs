@@ -2,6 +2,8 @@ use proptest::prelude::*;
 use store_adapter::batch::LOG_OVERHEAD;
 use store_adapter::ids::{ProducerEpoch, ProducerId, Sequence};
 
+use store_adapter::records::Records;
+
 use super::*;
 use crate::handlers::error_code;
 use crate::partition::RetentionRules;
@@ -13,7 +15,7 @@ const GZIPPED: &[u8] = b"\x1f\x8bopaque";
 const BEGINNINGS: [(i16, &[u8]); 5] = [
     (1, b"\x1f\x8b"),
     (2, b""),
-    (3, b"\x04\x22\x4d\x18"),
+    (3, b"\x04\x22\x4d\x18\x60"),
     (4, b"\x28\xb5\x2f\xfd"),
     (4, b"\x53\x2a\x4d\x18"),
 ];
@@ -278,12 +280,25 @@ fn zstd_needs_version_seven() {
     assert!(single_batch(Some(&bytes), 7).is_ok());
 }
 
+/// `validate=header`.
+fn header_only() -> TopicRules {
+    TopicRules {
+        unpack: false,
+        ..TopicRules::default()
+    }
+}
+
+fn header_code(bytes: &Bytes) -> i16 {
+    check_with(&header_only(), bytes)
+        .map_or_else(|error| error_code::validate(&error).code(), |_| 0)
+}
+
 #[test]
-fn compressed_batches_are_judged_by_their_header() {
+fn compressed_batches_can_be_judged_by_their_header() {
     let compressed = |codec: i16, payload: &[u8]| {
         let mut header = header(2);
         header.attributes = codec;
-        code(&sent(header, payload))
+        header_code(&sent(header, payload))
     };
     for (codec, begins) in BEGINNINGS {
         assert_eq!(compressed(codec, &[begins, b"opaque"].concat()), 0);
@@ -295,7 +310,7 @@ fn compressed_batches_are_judged_by_their_header() {
     let mut header = header(2);
     header.attributes = 1;
     header.last_offset_delta = 5;
-    assert_eq!(code(&sent(header, GZIPPED)), 87);
+    assert_eq!(header_code(&sent(header, GZIPPED)), 87);
 }
 
 #[test]
@@ -347,11 +362,11 @@ fn compressed_timestamps_are_those_of_the_header() {
         (header.base_timestamp, header.max_timestamp) = (base, max);
         sent(header, GZIPPED)
     };
-    assert_eq!(code(&at(NOW, NOW)), 0);
-    assert_eq!(code(&at(NOW, NOW + 3_600_001)), 32);
+    assert_eq!(header_code(&at(NOW, NOW)), 0);
+    assert_eq!(header_code(&at(NOW, NOW + 3_600_001)), 32);
     let rules = TopicRules {
         timestamp_before_max_ms: 1_000,
-        ..TopicRules::default()
+        ..header_only()
     };
     let error = check_with(&rules, &at(NOW - 1_001, NOW)).unwrap_err();
     assert_eq!(error.record_errors().count(), 1);
@@ -416,8 +431,11 @@ fn a_producer_cannot_claim_log_append_time() {
 fn a_compressed_batch_names_a_bounded_number_of_records() {
     let mut claims = header(i32::MAX);
     claims.attributes = 0x09;
-    let bytes = sent(claims, GZIPPED);
-    let error = check_with(&rules(TimestampType::LogAppendTime), &bytes).unwrap_err();
+    let rules = TopicRules {
+        timestamp_type: TimestampType::LogAppendTime,
+        ..header_only()
+    };
+    let error = check_with(&rules, &sent(claims, GZIPPED)).unwrap_err();
     assert_eq!(error_code::validate(&error).code(), 32);
     assert_eq!(error.record_errors().count(), 65_536);
 }

@@ -79,7 +79,6 @@ pub const KAFKA_APIS: [(i16, &str, i16, i16); 75] = [
     (92, "DeleteShareGroupOffsets", 0, 0),
 ];
 
-const ACLS: &str = "there is no authorizer";
 const QUOTAS: &str = "there are no quotas";
 const SASL: &str = "only plaintext listeners are served";
 const TOKENS: &str = "there are no delegation tokens";
@@ -96,9 +95,6 @@ pub const LACKING: &[(i16, &str)] = &[
     (9, SCHEMA),
     (17, SASL),
     (27, SCHEMA),
-    (29, ACLS),
-    (30, ACLS),
-    (31, ACLS),
     (34, DIRECTORIES),
     (
         35,
@@ -109,11 +105,8 @@ pub const LACKING: &[(i16, &str)] = &[
     (39, TOKENS),
     (40, TOKENS),
     (41, TOKENS),
-    (48, QUOTAS),
     (49, QUOTAS),
-    (50, SASL),
     (51, SASL),
-    (55, QUORUM),
     (64, QUORUM),
     (76, SHARE),
     (77, SHARE),

@@ -90,6 +90,42 @@ impl BatchSpec {
     }
 }
 
+/// A codec that batches can be built with.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+#[non_exhaustive]
+pub enum Codec {
+    /// lz4, in independent blocks of 64 KiB as Java writes them.
+    Lz4,
+    /// zstd at level 3.
+    Zstd,
+}
+
+impl Codec {
+    /// The same batch with its records compressed.
+    pub fn compress(self, batch: &[u8]) -> std::io::Result<Bytes> {
+        let (header, mut records) = batch.split_at(HEADER_LEN);
+        let mut out = header.to_vec();
+        match self {
+            Self::Lz4 => {
+                out[CRC_FROM + 1] |= 3;
+                let mut encoder = lz4::EncoderBuilder::new()
+                    .block_mode(lz4::BlockMode::Independent)
+                    .block_checksum(lz4::liblz4::BlockChecksum::NoBlockChecksum)
+                    .checksum(lz4::ContentChecksum::NoChecksum)
+                    .build(&mut out)?;
+                std::io::copy(&mut records, &mut encoder)?;
+                encoder.finish().1?;
+            }
+            Self::Zstd => {
+                out[CRC_FROM + 1] |= 4;
+                zstd::stream::copy_encode(records, &mut out, 3)?;
+            }
+        }
+        seal(&mut out);
+        Ok(out.into())
+    }
+}
+
 /// Writes the length field and the CRC of a batch whose other bytes are final. Batches shorter
 /// than a header are left alone.
 pub fn seal(batch: &mut [u8]) {

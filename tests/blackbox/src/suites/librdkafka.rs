@@ -142,10 +142,7 @@ const SKIPPED: &[(&str, &str)] = &[
         "0045, 0107 and others in the scenario noautocreate",
         "not tried",
     ),
-    (
-        "0081 do_test_CreateTopics",
-        "sets compression.type=lz4, which is refused: batches are kept as they were sent",
-    ),
+    ("0081 do_test_CreateTopics", "not tried"),
     (
         "0081 do_test_DescribeConfigs_groups",
         "configs of groups are those of the consumer protocol (KIP-848)",
@@ -160,8 +157,7 @@ const SKIPPED: &[(&str, &str)] = &[
     ),
     (
         "0081 do_test_AlterConfigs, do_test_IncrementalAlterConfigs",
-        "set compression.type and flush.ms of topics, which nothing here acts on, and configs of \
-         groups: refused",
+        "set configs of groups, which are those of the consumer protocol (KIP-848)",
     ),
     (
         "0092",

@@ -80,6 +80,15 @@ const JAVA: Module = Module {
     awaited: "Transitioning from RECOVERY to RUNNING",
 };
 
+/// Also Java's `ConfluentKafkaContainer`.
+const NODE: Module = Module {
+    script: "#!/bin/bash\n\
+        export KAFKA_ADVERTISED_LISTENERS=\
+        BROKER://$(hostname):{broker},PLAINTEXT://127.0.0.1:{client}\n\
+        /etc/confluent/docker/run \n",
+    ..JAVA
+};
+
 const GO: Module = Module {
     env: &[
         (
@@ -229,6 +238,11 @@ async fn the_start_script_of_the_go_module_serves() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_start_script_of_the_python_module_serves() {
     serves(&PYTHON).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_start_script_of_the_node_module_serves() {
+    serves(&NODE).await;
 }
 
 /// Where the scripts look for their files is where the image has them, and its own command runs.

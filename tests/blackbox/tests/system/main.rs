@@ -1,6 +1,7 @@
 //! The built command, its packaging and the repository itself, tested from outside.
 
 mod command;
+mod config_files;
 mod differential;
 mod house;
 mod image;

@@ -10,7 +10,7 @@ use kafka_protocol::messages::{
 use crate::kit::{Target, on_kafka, text};
 
 /// Key, lowest and highest version of what is served.
-const SERVED: [(i16, i16, i16); 43] = [
+const SERVED: [(i16, i16, i16); 49] = [
     (0, 0, 13),
     (1, 4, 18),
     (2, 1, 10),
@@ -35,6 +35,9 @@ const SERVED: [(i16, i16, i16); 43] = [
     (26, 0, 5),
     (27, 1, 1),
     (28, 0, 5),
+    (29, 1, 3),
+    (30, 1, 3),
+    (31, 1, 3),
     (32, 1, 4),
     (33, 0, 2),
     (35, 1, 4),
@@ -45,6 +48,9 @@ const SERVED: [(i16, i16, i16); 43] = [
     (45, 0, 1),
     (46, 0, 0),
     (47, 0, 0),
+    (48, 0, 1),
+    (50, 0, 0),
+    (55, 0, 2),
     (57, 0, 2),
     (60, 0, 2),
     (61, 0, 0),

@@ -11,7 +11,7 @@ use kafka_protocol::messages::{
 use crate::configs::{
     APPEND, BROKER, DELETE, Entry, SET, SUBTRACT, TOPIC, change, of_bytes, produces,
 };
-use crate::kit::{Target, differs, on_kafka, skipped_on_kafka, text};
+use crate::kit::{Target, on_kafka, skipped_on_kafka, text};
 use crate::retention::{MEBIBYTE, SOON, aged, begins_at};
 
 /// Values of a config with their sources: what is in force, and its synonyms.
@@ -88,11 +88,10 @@ async fn unset(client: &mut RawClient, broker: &str, key: &str) {
 }
 
 #[tokio::test]
-async fn a_broker_takes_the_defaults_of_topics_and_nothing_else() {
+async fn a_broker_takes_the_dynamic_configs_that_kafka_takes() {
     let target = Target::start(&[]);
     let mut client = target.connect().await;
     let own = own_name(&mut client).await;
-    let other = differs("broker-configs", 0, 42);
     let table: [(Entry<'_>, i16); 20] = [
         (("message.max.bytes", SET, Some("2000")), 0),
         (("message.max.bytes", DELETE, None), 0),
@@ -111,8 +110,8 @@ async fn a_broker_takes_the_defaults_of_topics_and_nothing_else() {
         (("num.partitions", SET, Some("7")), 42),
         (("num.partitions", DELETE, None), 0),
         (("log.retention.hours", SET, Some("7")), 42),
-        (("background.threads", SET, Some("11")), other),
-        (("no.such.key", SET, Some("1")), other),
+        (("background.threads", SET, Some("11")), 0),
+        (("no.such.key", SET, Some("1")), 0),
         (("no.such.key", APPEND, Some("1")), 40),
     ];
     for name in ["", own.as_str()] {

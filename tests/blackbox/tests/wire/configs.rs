@@ -280,11 +280,22 @@ async fn what_changes_nothing_is_accepted_and_the_rest_is_refused() {
         ("compression.type", "zstd"),
         ("min.insync.replicas", "2"),
         ("flush.messages", "1"),
+        ("flush.ms", "0"),
+        ("preallocate", "true"),
+        ("leader.replication.throttled.replicas", "0:1,1:1"),
     ] {
         let code = set(&mut client, "alter-kinds", key, value).await;
-        assert_eq!(code, differs("configs-without-mechanism", 0, 40), "{key}");
+        assert_eq!(code, 0, "{key}");
+        await_value(&mut client, "alter-kinds", key, (value, 1)).await;
     }
     for (key, value) in [
+        ("compression.type", "brotli"),
+        ("compression.gzip.level", "0"),
+        ("compression.zstd.level", "23"),
+        ("min.insync.replicas", "0"),
+        ("flush.ms", "-1"),
+        ("preallocate", "yes"),
+        ("leader.replication.throttled.replicas", "one"),
         ("max.message.bytes", "many"),
         ("max.message.bytes", "-1"),
         ("retention.ms", "-2"),
@@ -429,11 +440,15 @@ async fn requests_that_contradict_themselves_are_refused() {
 
 /// Every config that is accepted for more than what happens anyhow, and the test that sets it and
 /// sees its effect.
-const EFFECTS: [(&str, &str); 13] = [
+const EFFECTS: [(&str, &str); 17] = [
     (
         "cleanup.policy",
         "the_newest_record_of_every_key_stays_where_it_was",
     ),
+    ("compression.gzip.level", "levels_take_effect"),
+    ("compression.lz4.level", "levels_take_effect"),
+    ("compression.type", "batches_are_recompressed"),
+    ("compression.zstd.level", "levels_take_effect"),
     ("delete.retention.ms", "a_tombstone_goes_after_its_time"),
     ("max.compaction.lag.ms", "lags_and_the_ratio_say_when"),
     ("max.message.bytes", "the_largest_batch_changes_at_run_time"),
@@ -470,7 +485,7 @@ const EFFECTS: [(&str, &str); 13] = [
 fn every_config_that_is_accepted_has_a_test_of_its_effect() {
     let page = include_str!("../../../../docs/protocol.md");
     let (_, table) = page.split_once("These take effect").unwrap();
-    let (table, _) = table.split_once("These have no mechanism").unwrap();
+    let (table, _) = table.split_once("These have no effect").unwrap();
     let accepted: Vec<&str> = table
         .lines()
         .filter_map(|line| line.strip_prefix("| `")?.split('`').next())
@@ -478,6 +493,7 @@ fn every_config_that_is_accepted_has_a_test_of_its_effect() {
     assert_eq!(accepted, EFFECTS.map(|(key, _)| key));
     let sources = [
         include_str!("compaction.rs"),
+        include_str!("compression.rs"),
         include_str!("configs.rs"),
         include_str!("retention.rs"),
     ];

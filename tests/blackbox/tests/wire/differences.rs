@@ -10,25 +10,25 @@ pub(crate) const KNOWN_DIFFERENCES: &[(&str, &str)] = &[
          again",
     ),
     (
-        "broker-configs",
-        "of a broker that runs the defaults of topics change, and nothing else: 42; Kafka changes \
-         more keys, and stores those that it doesn't know",
+        "commit-after-timeout",
+        "EndTxn v5 with a commit after the broker aborted the transaction gets PRODUCER_FENCED \
+         (90), as older versions do; Kafka returns INVALID_TXN_STATE (48)",
     ),
     (
-        "compressed-records-unread",
-        "compressed batches are judged by their header and first bytes unless `validate` is full: \
-         unpacking all of them would cost the path its speed; Kafka answers -1 where they do not \
-         decode",
+        "commit-of-nothing",
+        "EndTxn v5 with a commit and no open transaction gets CONCURRENT_TRANSACTIONS (51) once \
+         per epoch, because the Java client's commit can overtake its first batch; Kafka returns \
+         INVALID_TXN_STATE (48) immediately",
+    ),
+    (
+        "compressed-records-corrupt",
+        "INVALID_RECORD (87) for compressed records that do not decode or exceed 64 MiB; Kafka \
+         returns -1 for the former and has no limit",
     ),
     (
         "configs-of-many-topics",
         "CreateTopics tells the configs of topics where a request has at most 64: the answer would \
          be a hundred times as large as the request; Kafka tells all",
-    ),
-    (
-        "configs-without-mechanism",
-        "a topic config that nothing acts on is refused with 40, unless it says what happens \
-         anyhow; Kafka has the mechanisms",
     ),
     (
         "elements-of-a-frame",
@@ -105,11 +105,6 @@ pub(crate) const KNOWN_DIFFERENCES: &[(&str, &str)] = &[
          authorizer takes them from anywhere",
     ),
     (
-        "membership-in-memory",
-        "who was a member before a crash is told 25 and joins again: membership is in memory \
-         (design, groups); Kafka reads the members of a generation from its log",
-    ),
-    (
         "negative-byte-limits",
         "read as 0, so that the first batch comes; Kafka answers -1",
     ),
@@ -119,16 +114,12 @@ pub(crate) const KNOWN_DIFFERENCES: &[(&str, &str)] = &[
          no schema for them; Kafka has both (T41, R07)",
     ),
     (
-        "no-loggers",
-        "loggers are not among what has configs: none are described; Kafka lists each broker's",
-    ),
-    (
         "null-records",
         "87; Kafka throws while logging and never answers",
     ),
     (
         "offset-deltas",
-        "87; Kafka stores offsets that lie outside of their batch",
+        "87; Kafka stores offsets that lie outside of their batch, or renumbers compressed records",
     ),
     (
         "partition-twice",
@@ -194,6 +185,7 @@ fn every_difference_is_tested() {
         include_str!("apis.rs"),
         include_str!("bodies.rs"),
         include_str!("broker_configs.rs"),
+        include_str!("compression.rs"),
         include_str!("configs.rs"),
         include_str!("damage.rs"),
         include_str!("describe.rs"),

@@ -163,8 +163,7 @@ async fn topics_and_brokers_have_configs() {
     let (code, all) = listed(&mut client, 1, &[]).await;
     assert_eq!(code, 0);
     assert!(all.contains(&topic) && all.contains(&(4, broker.clone())));
-    let loggers = differs("no-loggers", true, false);
-    assert_eq!(all.contains(&(8, broker.clone())), loggers);
+    assert!(all.contains(&(8, broker.clone())));
 
     let (code, topics) = listed(&mut client, 1, &[2, 2]).await;
     assert_eq!(code, 0);

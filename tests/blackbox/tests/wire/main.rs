@@ -7,12 +7,14 @@
 //! `FENCEPOST_WIRE_STORE` is the `--store` of its brokers: what depends on the store runs over
 //! `sled:?layout=kv` too (scripts/test.sh).
 
+mod admin_tools;
 mod apis;
 mod bodies;
 mod broker_configs;
 mod cluster;
 mod command;
 mod compaction;
+mod compression;
 mod configs;
 mod damage;
 mod describe;
@@ -29,6 +31,7 @@ mod kill;
 mod kit;
 mod log_dirs;
 mod malformed;
+mod names;
 mod offsets;
 mod order;
 mod parked;

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use blackbox::raw::{RawClient, ops};
-use blackbox::wallclock::poll_until;
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -22,9 +21,6 @@ use kafka_protocol::messages::{
 use crate::fsyncs::counter;
 use crate::groups::{connect, delete, group_id, joining, member};
 use crate::kit::{Target, differs, on_kafka, skipped_on_kafka, text};
-
-const PATIENCE: Duration = Duration::from_mins(1);
-const PACE: Duration = Duration::from_millis(20);
 
 /// Who commits: member id and generation.
 const NOBODY: (&str, i32) = ("", -1);
@@ -311,16 +307,12 @@ async fn a_group_without_a_name_is_refused() {
 }
 
 #[tokio::test]
-async fn a_member_is_a_stranger_after_kill_9_also_before_its_first_commit() {
+async fn a_member_continues_after_kill_9_also_before_its_first_commit() {
     let target = Target::start(&[]);
     target.with_topic("offsets-first", 1).await;
     let mut member = member(&target, &joining("of", "")).await;
     let id = member.id.clone();
     assert_eq!(member.sync("of", &[(&id, "a")]).await.error_code, 0);
-    if !on_kafka() {
-        let written = || counter(&target, "fencepost_offset_writes_total") >= 1;
-        assert!(poll_until(PATIENCE, PACE, written), "the group is written");
-    }
     target.kill_and_restart();
     let mut client = connect(&target, "of").await;
     let who = (id.as_str(), member.generation);
@@ -336,7 +328,7 @@ async fn a_member_is_a_stranger_after_kill_9_also_before_its_first_commit() {
                 break;
             }
         }
-        assert_eq!(codes, [differs("membership-in-memory", 0, 25)], "v{v}");
+        assert_eq!(codes, [0], "v{v}");
     }
 }
 

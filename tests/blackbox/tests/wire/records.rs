@@ -10,8 +10,7 @@ use kafka_protocol::messages::{
 
 use crate::idempotence::patched;
 use crate::kit::{
-    P, Target, answers, codes, differs, end_of, plain, produce, produce_request, skipped_on_kafka,
-    text,
+    P, Target, answers, codes, differs, plain, produce, produce_request, skipped_on_kafka, text,
 };
 use crate::malformed::bounded;
 use crate::reading::list_request;
@@ -67,7 +66,13 @@ fn record(attributes: u8, offset_delta: i64, key: i64, headers: &[u8]) -> Vec<u8
     record_at(0, attributes, offset_delta, key, headers)
 }
 
-fn record_at(late: i64, attributes: u8, offset_delta: i64, key: i64, headers: &[u8]) -> Vec<u8> {
+pub(crate) fn record_at(
+    late: i64,
+    attributes: u8,
+    offset_delta: i64,
+    key: i64,
+    headers: &[u8],
+) -> Vec<u8> {
     let mut body = BytesMut::from(&[attributes][..]);
     put_varint(&mut body, late);
     put_varint(&mut body, offset_delta);
@@ -86,7 +91,7 @@ fn good(offset_delta: i64) -> Vec<u8> {
 }
 
 /// A batch with a true header for `count` records and any bytes behind it.
-fn batch(count: i32, records: &[u8]) -> Bytes {
+pub(crate) fn batch(count: i32, records: &[u8]) -> Bytes {
     let mut bytes = BytesMut::from(&P(-1, -1, -1, 0).batch()[..]);
     bytes[23..27].copy_from_slice(&(count - 1).to_be_bytes());
     bytes[57..61].copy_from_slice(&count.to_be_bytes());
@@ -96,12 +101,12 @@ fn batch(count: i32, records: &[u8]) -> Bytes {
 }
 
 /// The same with a codec in the attributes.
-fn compressed(codec: u8, count: i32, records: &[u8]) -> Bytes {
+pub(crate) fn compressed(codec: u8, count: i32, records: &[u8]) -> Bytes {
     patched(&batch(count, records), 22, &[codec])
 }
 
 /// gzip without compression: one stored block.
-fn gzip(content: &[u8]) -> Vec<u8> {
+pub(crate) fn gzip(content: &[u8]) -> Vec<u8> {
     let len = u16::try_from(content.len()).unwrap();
     let mut bytes = vec![0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff, 1];
     bytes.extend(len.to_le_bytes());
@@ -233,19 +238,17 @@ fn contents() -> Vec<Row> {
         row("max timestamp too low", patched(&whole, 35, &[0; 8]), 0),
         row("leader epoch 77", patched(&whole, 12, &[0, 0, 0, 77]), 0),
     ];
-    let unread = "compressed-records-unread";
+    let corrupt = "compressed-records-corrupt";
     for codec in 1..=4 {
         let garbage = compressed(codec, 1, b"no such thing as this");
-        // Snappy's begin in any way.
-        let ours = if codec == 2 { 0 } else { 87 };
-        rows.push(row("garbage for a codec", garbage, -1).ours(unread, [ours, 0]));
+        rows.push(row("garbage for a codec", garbage, -1).ours(corrupt, [87, 0]));
     }
     for codec in [5, 7] {
         let unknown = compressed(codec, 1, &good(0));
         rows.push(row("a codec that is not there", unknown, -1).ours("unknown-codec", [87, 0]));
     }
-    rows.push(row("gzip cut short", compressed(1, 2, &zip[..20]), -1).ours(unread, [0, 0]));
-    rows.push(row("gzip with a gap", compressed(1, 3, &gzip(&gap)), -1).ours(unread, [0, 0]));
+    rows.push(row("gzip cut short", compressed(1, 2, &zip[..20]), -1).ours(corrupt, [87, 0]));
+    rows.push(row("gzip with a gap", compressed(1, 3, &gzip(&gap)), -1).ours(corrupt, [87, 0]));
     rows
 }
 
@@ -349,32 +352,23 @@ async fn record_contents() {
 }
 
 #[tokio::test]
-async fn compressed_records_are_looked_at_on_request() {
+async fn a_wrong_count_of_compressed_records_is_found_unless_validate_is_header() {
     if skipped_on_kafka() {
         return;
     }
-    let target = Target::start(&[("validate", "full")]);
-    let mut client = target.with_topic("unpacked", 1).await;
     let zip = gzip(&[good(0), good(1)].concat());
-    let gap = [good(0), good(5), good(2)].concat();
-    for (name, batch, code) in [
-        ("gzip", compressed(1, 2, &zip), 0),
-        ("garbage for gzip", compressed(1, 1, b"no such thing"), 87),
-        ("garbage for snappy", compressed(2, 1, b"no such thing"), 87),
-        ("garbage for lz4", compressed(3, 1, b"no such thing"), 87),
-        ("garbage for zstd", compressed(4, 1, b"no such thing"), 87),
-        ("cut short", compressed(1, 2, &zip[..20]), 87),
-        ("a gap", compressed(1, 3, &gzip(&gap)), 87),
-        ("fewer than claimed", compressed(1, 3, &zip), 87),
-        ("more than claimed", compressed(1, 1, &zip), 87),
-    ] {
-        assert_eq!(
-            produce(&mut client, "unpacked", batch).await.0,
-            code,
-            "{name}"
-        );
+    for (settings, code) in [(&[][..], 87), (&[("validate", "header")], 0)] {
+        let target = Target::start(settings);
+        let mut client = target.with_topic("counted", 1).await;
+        for count in [1, 3] {
+            let batch = compressed(1, count, &zip);
+            assert_eq!(
+                produce(&mut client, "counted", batch).await.0,
+                code,
+                "{count}"
+            );
+        }
     }
-    assert_eq!(end_of(&mut client, "unpacked").await, 2);
 }
 
 #[tokio::test]

@@ -69,9 +69,10 @@ pub(crate) async fn ask(
 ) -> Result<BTreeMap<Place, (i16, Option<i64>)>, Failure> {
     let mut by_leader: BTreeMap<&str, BTreeMap<&str, Vec<ListOffsetsPartition>>> = BTreeMap::new();
     for place in places {
+        let missing = || format!("{}-{} has no leader, or does not exist", place.0, place.1);
         let leader = leaders
             .get(place)
-            .ok_or_else(|| Failure::Refused(format!("{}-{} has no leader", place.0, place.1)))?;
+            .ok_or_else(|| Failure::Refused(missing()))?;
         let topics = by_leader.entry(leader).or_default();
         topics.entry(&place.0).or_default().push(
             ListOffsetsPartition::default()

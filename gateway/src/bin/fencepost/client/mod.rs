@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use clap::Args;
+use futures_util::future::select_ok;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{
     ApiVersionsRequest, FindCoordinatorRequest, MetadataRequest, MetadataResponse, RequestHeader,
@@ -84,7 +85,7 @@ impl fmt::Display for Key<'_> {
 /// Which cluster, and how long to wait for it.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Connect {
-    /// A broker of the cluster
+    /// Brokers of the cluster, separated by commas; one that responds is used
     #[arg(
         short = 'b',
         long,
@@ -111,7 +112,7 @@ impl Connect {
 /// Connections to the brokers of one cluster.
 #[derive(Debug)]
 pub(crate) struct Client {
-    bootstrap: String,
+    bootstrap: Vec<String>,
     patience: Duration,
     clock: Arc<dyn Clock>,
     connections: BTreeMap<String, Connection>,
@@ -128,15 +129,24 @@ struct Connection {
 impl Client {
     /// A client that has not connected yet. To be made on a tokio runtime.
     pub(crate) fn new(connect: &Connect) -> Self {
+        let listed = connect.bootstrap_server.split([',', ' ', '\t']);
+        let listed = listed.filter(|address| !address.is_empty());
+        // Kafka's clients take the form of `advertised.listeners` too.
+        let bare = |address: &str| {
+            address
+                .strip_prefix("PLAINTEXT://")
+                .unwrap_or(address)
+                .to_owned()
+        };
         Self {
-            bootstrap: connect.bootstrap_server.clone(),
+            bootstrap: listed.map(bare).collect(),
             patience: Duration::from_millis(connect.timeout),
             clock: Env::real().clock,
             connections: BTreeMap::new(),
         }
     }
 
-    /// Asks the broker at `address` (or the first one, for `None`) what `build` makes for the
+    /// Asks the broker at `address` (or a bootstrap broker, for `None`) what `build` makes for the
     /// version that is spoken.
     pub(crate) async fn call<R: Request>(
         &mut self,
@@ -153,7 +163,10 @@ impl Client {
         max: i16,
         build: impl FnOnce(i16) -> R,
     ) -> Result<R::Response, Failure> {
-        let address = address.unwrap_or(&self.bootstrap).to_owned();
+        let address = match address {
+            Some(address) => address.to_owned(),
+            None => self.bootstrap().await?,
+        };
         let (clock, patience) = (Arc::clone(&self.clock), self.patience);
         let answer = async {
             let connection = self.connection(&address).await?;
@@ -309,6 +322,31 @@ impl Client {
             }
             self.pause(RETRY_PAUSE).await;
         }
+    }
+
+    /// A bootstrap broker: one that is connected, else the first to respond. They are tried
+    /// concurrently, because one that is down may not reject the connection.
+    async fn bootstrap(&mut self) -> Result<String, Failure> {
+        let listed = &self.bootstrap;
+        if let Some(address) = listed
+            .iter()
+            .find(|one| self.connections.contains_key(*one))
+        {
+            return Ok(address.clone());
+        }
+        if listed.is_empty() {
+            return Err(Failure::Usage(
+                "--bootstrap-server must name a HOST:PORT".to_owned(),
+            ));
+        }
+        let attempts = listed.iter().map(|address| {
+            Box::pin(async move { Ok((address.clone(), Connection::open(address).await?)) })
+        });
+        let first = async { select_ok(attempts).await.map(|(first, _)| first) };
+        let (address, connection) =
+            within(&self.clock, self.patience, &listed.join(","), first).await?;
+        self.connections.insert(address.clone(), connection);
+        Ok(address)
     }
 
     async fn connection(&mut self, address: &str) -> Result<&mut Connection, Failure> {

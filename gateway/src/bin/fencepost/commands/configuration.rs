@@ -8,8 +8,8 @@ use gateway::config::{Config, ConfigError, Settings, Unuse};
 use gateway::topic_config;
 use serde::Serialize;
 
-use crate::arguments::Sources;
-use crate::output::{Failure, Format, Row, help, or_dash, render};
+use crate::arguments::{Sources, environment};
+use crate::output::{Failure, Format, NEXT_COMPLAINT, Row, help, or_dash, render};
 use crate::serve::logging;
 
 /// Arguments of `fencepost check-config`.
@@ -118,19 +118,25 @@ pub(crate) fn check(sources: &Sources, format: Format) -> Result<String, Failure
         origin: unused.origin.to_string(),
         effect: unused.why.to_string(),
     });
-    let rows: Vec<Given> = used.chain(unused).collect();
+    let shadowed = settings.shadowed().map(|(key, setting)| Given {
+        key: key.to_owned(),
+        value: Some(setting.value.clone()),
+        origin: setting.origin.to_string(),
+        effect: format!("is overridden by {}", settings.get(key).origin),
+    });
+    let rows: Vec<Given> = used.chain(shadowed).chain(unused).collect();
     let shown = match format {
         Format::Table | Format::Wide if rows.is_empty() => NOTHING_GIVEN.to_owned(),
         format => render(&rows, format)?,
     };
     match wrong(sources, &settings).as_slice() {
         [] => Ok(shown),
-        wrong => Err(Failure::Usage(wrong.join("\nfencepost: ")).after(shown)),
+        wrong => Err(Failure::Usage(wrong.join(NEXT_COMPLAINT)).after(shown)),
     }
 }
 
 fn read(sources: &Sources) -> Result<Settings, Failure> {
-    let settings = sources.settings(std::env::vars());
+    let settings = sources.settings(environment());
     settings.map_err(|error| Failure::Usage(error.to_string()))
 }
 
@@ -202,7 +208,7 @@ impl Dump {
         let text = render(&rows, format)?;
         match wrong(&self.sources, &settings).as_slice() {
             [] => Ok(text),
-            wrong => Err(Failure::Usage(wrong.join("\nfencepost: ")).after(text)),
+            wrong => Err(Failure::Usage(wrong.join(NEXT_COMPLAINT)).after(text)),
         }
     }
 }

@@ -94,7 +94,7 @@ impl Health {
 /// The admin port of a broker with this environment.
 fn own() -> String {
     let mut settings = Settings::default();
-    read_environment(&mut settings, std::env::vars());
+    read_environment(&mut settings, crate::arguments::environment());
     let bound = settings.get("admin.listen").value;
     // An address that is bound, but names no host.
     for (any, loopback) in [("0.0.0.0:", "127.0.0.1:"), ("[::]:", "[::1]:")] {

@@ -5,7 +5,7 @@
 
 pub(crate) mod bytes;
 
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 
 use clap::ValueEnum;
@@ -39,6 +39,9 @@ pub(crate) enum Failure {
     /// The broker refused, or what was found is not as it should be.
     #[error("{0}")]
     Refused(String),
+    /// Findings in a store, on several lines.
+    #[error("{0}")]
+    Report(String),
     /// The arguments contradict each other.
     #[error("{0}")]
     Usage(String),
@@ -72,10 +75,18 @@ impl Failure {
         matches!(self, Self::Unreachable(_) | Self::TimedOut(_))
     }
 
+    fn print(&self) {
+        match self {
+            Self::Partly { why, .. } => why.print(),
+            Self::Report(lines) => print_error(&escape_except(lines, &['\n'])),
+            other => complain(other),
+        }
+    }
+
     fn code(&self) -> u8 {
         match self {
             Self::Partly { why, .. } => why.code(),
-            Self::Refused(_) => 1,
+            Self::Refused(_) | Self::Report(_) => 1,
             Self::Usage(_) => 2,
             Self::Unreachable(_) => 3,
             Self::TimedOut(_) => 4,
@@ -189,7 +200,7 @@ fn table<R: Row>(rows: &[R], wide: bool) -> String {
         if wide {
             cells.extend(row.wide_cells());
         }
-        cells
+        cells.iter().map(|cell| printable(cell)).collect()
     }));
     let widths: Vec<usize> = (0..R::HEADINGS.len() + more.len())
         .map(|column| {
@@ -209,6 +220,25 @@ fn table<R: Row>(rows: &[R], wide: bool) -> String {
         text.push('\n');
     }
     text
+}
+
+/// Escapes the characters that a terminal would act on, so that a name stays on its line.
+pub(crate) fn printable(text: &str) -> String {
+    escape_except(text, &[])
+}
+
+fn escape_except(text: &str, kept: &[char]) -> String {
+    let mut out = String::with_capacity(text.len());
+    for c in text.chars() {
+        // Line separators, and controls of the writing direction.
+        let moves_text = matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+        if (c.is_control() || moves_text) && !kept.contains(&c) {
+            out.extend(c.escape_default());
+        } else {
+            out.push(c);
+        }
+    }
+    out
 }
 
 /// A cell of something that may not be there.
@@ -248,14 +278,20 @@ pub(crate) fn finish(outcome: Result<String, Failure>) -> ExitCode {
     };
     if let Some(failure) = failure.as_ref().filter(|_| output.is_empty()) {
         // Without a word to the output: a thread that was left behind may be writing there.
-        complain(failure);
+        failure.print();
         return ExitCode::from(failure.code());
     }
     let mut stdout = io::stdout().lock();
+    // JSON and CSV keep some control characters, which is right for a file or a pipe.
+    let output = if stdout.is_terminal() {
+        escape_except(&output, &['\n', '\t'])
+    } else {
+        output
+    };
     let written = stdout.write_all(output.as_bytes());
     let written = written.and_then(|()| stdout.flush());
     if let Some(failure) = failure {
-        complain(&failure);
+        failure.print();
         return ExitCode::from(failure.code());
     }
     match written {
@@ -269,9 +305,21 @@ pub(crate) fn finish(outcome: Result<String, Failure>) -> ExitCode {
     }
 }
 
+/// Separates several complaints in one text.
+pub(crate) const NEXT_COMPLAINT: &str = "\nfencepost: ";
+
 /// Says on standard error what went wrong.
 pub(crate) fn complain(what: &dyn std::fmt::Display) {
-    let line = format!("fencepost: {what}\n");
+    let lines: Vec<String> = what
+        .to_string()
+        .split(NEXT_COMPLAINT)
+        .map(printable)
+        .collect();
+    print_error(&lines.join(NEXT_COMPLAINT));
+}
+
+fn print_error(text: &str) {
+    let line = format!("fencepost: {text}\n");
     // Where even that cannot be written, the exit code still says it.
     let mut stderr = io::stderr().lock();
     stderr.write_all(line.as_bytes()).unwrap_or_default();

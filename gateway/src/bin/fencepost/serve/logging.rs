@@ -5,10 +5,13 @@ use std::io::{self, IsTerminal};
 use gateway::config::{Config, ConfigError, LogFormat, Settings};
 use store_adapter::guard::panics_are_told;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::field::MakeExt;
 use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::fmt::format::debug_fn;
 
 use super::logfmt::Logfmt;
 use super::targets::with_current_paths;
+use crate::output::printable;
 
 /// Whether lines are for machines.
 pub(crate) fn is_for_machines(config: &Config) -> bool {
@@ -55,7 +58,18 @@ pub(crate) fn start(config: &Config, settings: &Settings) -> Result<(), ConfigEr
         builder.json().flatten_event(true).init();
     } else {
         let colours = io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
-        builder.with_ansi(colours).init();
+        // Fields hold names from clients.
+        let fields = debug_fn(|line, field, value| {
+            let value = printable(&format!("{value:?}"));
+            match field.name() {
+                "message" => line.write_str(&value),
+                name => write!(line, "{name}={value}"),
+            }
+        });
+        builder
+            .with_ansi(colours)
+            .fmt_fields(fields.delimited(" "))
+            .init();
     }
     std::panic::set_hook(Box::new(|panic| {
         if panics_are_told() {

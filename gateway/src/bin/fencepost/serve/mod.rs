@@ -14,10 +14,10 @@ use std::process::ExitCode;
 
 use gateway::config::Config;
 use gateway::{Addresses, Gateway};
-use rustix::process::{Resource, getrlimit, setrlimit};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::arguments::Serve;
+use crate::arguments::{Serve, environment};
 use crate::commands::configuration;
 use crate::output::{self, Format, complain};
 use crate::signals::Signals;
@@ -31,7 +31,7 @@ pub(crate) fn run(arguments: &Serve) -> ExitCode {
         return output::finish(configuration::check(&arguments.sources, Format::Table));
     }
     let sources = &arguments.sources;
-    let configured = sources.settings(std::env::vars()).and_then(|settings| {
+    let configured = sources.settings(environment()).and_then(|settings| {
         let config = sources.config(&settings)?;
         logging::start(&config, &settings)?;
         Ok(config)
@@ -70,9 +70,12 @@ fn serve(config: Config, print_addresses: bool) -> ExitCode {
 
 /// A connection is a file: the soft limit, often 1024, becomes the hard one, as in a JVM.
 fn open_as_many_files_as_allowed() {
-    let mut limit = getrlimit(Resource::Nofile);
-    limit.current = limit.maximum;
-    if let Err(error) = setrlimit(Resource::Nofile, limit) {
+    /// `OPEN_MAX` of macOS, which may reject its own hard limit of infinity.
+    const FALLBACK: u64 = 10_240;
+    let limit = getrlimit(Resource::Nofile);
+    let raise = |current| setrlimit(Resource::Nofile, Rlimit { current, ..limit });
+    let fallback = limit.current.map(|current| current.max(FALLBACK));
+    if let Err(error) = raise(limit.maximum).or_else(|_| raise(fallback)) {
         tracing::debug!(%error, "the limit of open files stays as it is");
     }
 }

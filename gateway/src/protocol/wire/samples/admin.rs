@@ -10,6 +10,9 @@ pub(super) fn body(key: i16, v: i16, r: &mut Rng) -> Option<Bytes> {
     Some(match key {
         21 => encode(&delete_records(r), v),
         23 => encode(&offset_for_leader_epoch(v, r), v),
+        29 => encode(&describe_acls(r), v),
+        30 => encode(&create_acls(r), v),
+        31 => encode(&delete_acls(r), v),
         32 => encode(&describe_configs(v, r), v),
         33 => encode(&alter_configs(r), v),
         35 => encode(&describe_log_dirs(r), v),
@@ -18,6 +21,9 @@ pub(super) fn body(key: i16, v: i16, r: &mut Rng) -> Option<Bytes> {
         44 => encode(&incremental_alter_configs(r), v),
         45 => encode(&alter_reassignments(v, r), v),
         46 => encode(&list_reassignments(r), v),
+        48 => encode(&describe_client_quotas(r), v),
+        50 => encode(&describe_users(r), v),
+        55 => encode(&describe_quorum(r), v),
         57 => encode(&update_features(v, r), v),
         60 => encode(&describe_cluster(v, r), v),
         61 => encode(&describe_producers(r), v),
@@ -269,4 +275,65 @@ fn describe_topic_partitions(r: &mut Rng) -> kp::DescribeTopicPartitionsRequest 
         .with_topics(topics)
         .with_response_partition_limit(r.i32())
         .with_cursor(cursor)
+}
+
+fn describe_acls(r: &mut Rng) -> kp::DescribeAclsRequest {
+    kp::DescribeAclsRequest::default()
+        .with_resource_type_filter(r.i8())
+        .with_resource_name_filter(r.maybe_text())
+        .with_principal_filter(r.maybe_text())
+        .with_host_filter(r.maybe_text())
+        .with_permission_type(r.i8())
+}
+
+fn create_acls(r: &mut Rng) -> kp::CreateAclsRequest {
+    kp::CreateAclsRequest::default().with_creations(r.list(4, |r| {
+        kp::create_acls_request::AclCreation::default()
+            .with_resource_name(r.text())
+            .with_principal(r.text())
+            .with_host(r.text())
+            .with_operation(r.i8())
+    }))
+}
+
+fn delete_acls(r: &mut Rng) -> kp::DeleteAclsRequest {
+    kp::DeleteAclsRequest::default().with_filters(r.list(4, |r| {
+        kp::delete_acls_request::DeleteAclsFilter::default()
+            .with_resource_name_filter(r.maybe_text())
+            .with_principal_filter(r.maybe_text())
+            .with_host_filter(r.maybe_text())
+            .with_operation(r.i8())
+    }))
+}
+
+fn describe_client_quotas(r: &mut Rng) -> kp::DescribeClientQuotasRequest {
+    let components = r.list(4, |r| {
+        kp::describe_client_quotas_request::ComponentData::default()
+            .with_entity_type(r.text())
+            .with_match_type(r.i8())
+            .with_match(r.maybe_text())
+    });
+    kp::DescribeClientQuotasRequest::default()
+        .with_components(components)
+        .with_strict(r.chance())
+}
+
+fn describe_users(r: &mut Rng) -> kp::DescribeUserScramCredentialsRequest {
+    use kp::describe_user_scram_credentials_request::UserName;
+    let users = maybe(r, |r| {
+        r.list(4, |r| UserName::default().with_name(r.text()))
+    });
+    kp::DescribeUserScramCredentialsRequest::default().with_users(users)
+}
+
+fn describe_quorum(r: &mut Rng) -> kp::DescribeQuorumRequest {
+    use kp::describe_quorum_request::{PartitionData, TopicData};
+    kp::DescribeQuorumRequest::default().with_topics(r.list(4, |r| {
+        let partitions = r.list(4, |r| {
+            PartitionData::default().with_partition_index(r.i32())
+        });
+        TopicData::default()
+            .with_topic_name(r.text().into())
+            .with_partitions(partitions)
+    }))
 }

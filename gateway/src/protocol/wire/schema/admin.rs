@@ -10,6 +10,9 @@ pub(super) fn message(key: i16) -> Option<&'static Message> {
     Some(match key {
         21 => &DELETE_RECORDS,
         23 => &OFFSET_FOR_LEADER_EPOCH,
+        29 => &DESCRIBE_ACLS,
+        30 => &CREATE_ACLS,
+        31 => &DELETE_ACLS,
         32 => &DESCRIBE_CONFIGS,
         33 => &ALTER_CONFIGS,
         35 => &DESCRIBE_LOG_DIRS,
@@ -18,6 +21,9 @@ pub(super) fn message(key: i16) -> Option<&'static Message> {
         44 => &INCREMENTAL_ALTER_CONFIGS,
         45 => &ALTER_PARTITION_REASSIGNMENTS,
         46 => &LIST_PARTITION_REASSIGNMENTS,
+        48 => &DESCRIBE_CLIENT_QUOTAS,
+        50 => &DESCRIBE_USER_SCRAM_CREDENTIALS,
+        55 => &DESCRIBE_QUORUM,
         57 => &UPDATE_FEATURES,
         60 => &DESCRIBE_CLUSTER,
         61 => &DESCRIBE_PRODUCERS,
@@ -54,6 +60,55 @@ pub(super) const DELETE_RECORDS_PARTITION: Struct = of(&[
     always(INT32), // partition_index
     always(INT64), // offset
 ]);
+
+static DESCRIBE_ACLS: Message = request(2, ACL_FILTER.fields);
+static DELETE_ACLS: Message = request(2, &[always(Kind::Array(&Kind::Struct(&ACL_FILTER)))]);
+const ACL_FILTER: Struct = of(&[
+    always(INT8),                    // resource_type_filter
+    always(STRING).nullable_from(0), // resource_name_filter
+    always(INT8),                    // pattern_type_filter
+    always(STRING).nullable_from(0), // principal_filter
+    always(STRING).nullable_from(0), // host_filter
+    always(INT8),                    // operation
+    always(INT8),                    // permission_type
+]);
+
+static CREATE_ACLS: Message = request(2, &[always(Kind::Array(&Kind::Struct(&ACL_CREATION)))]);
+const ACL_CREATION: Struct = of(&[
+    always(INT8),   // resource_type
+    always(STRING), // resource_name
+    always(INT8),   // resource_pattern_type
+    always(STRING), // principal
+    always(STRING), // host
+    always(INT8),   // operation
+    always(INT8),   // permission_type
+]);
+
+static DESCRIBE_CLIENT_QUOTAS: Message = request(
+    1,
+    &[
+        always(Kind::Array(&Kind::Struct(&QUOTA_COMPONENT))),
+        always(BOOLEAN), // strict
+    ],
+);
+const QUOTA_COMPONENT: Struct = of(&[
+    always(STRING),                  // entity_type
+    always(INT8),                    // match_type
+    always(STRING).nullable_from(0), // match
+]);
+
+static DESCRIBE_USER_SCRAM_CREDENTIALS: Message = request(
+    0,
+    &[always(Kind::Array(&Kind::Struct(&USER_NAME))).nullable_from(0)],
+);
+const USER_NAME: Struct = of(&[always(STRING)]);
+
+static DESCRIBE_QUORUM: Message = request(0, &[always(Kind::Array(&Kind::Struct(&QUORUM_TOPIC)))]);
+const QUORUM_TOPIC: Struct = of(&[
+    always(STRING), // topic_name
+    always(Kind::Array(&Kind::Struct(&QUORUM_PARTITION))),
+]);
+const QUORUM_PARTITION: Struct = of(&[always(INT32)]);
 
 static OFFSET_FOR_LEADER_EPOCH: Message = request(
     4,
@@ -329,6 +384,36 @@ pub(super) fn elements() -> Vec<(i16, Kind, usize)> {
             61,
             topic,
             size_of::<kp::describe_producers_request::TopicRequest>(),
+        ),
+        (
+            30,
+            of(&ACL_CREATION),
+            size_of::<kp::create_acls_request::AclCreation>(),
+        ),
+        (
+            31,
+            of(&ACL_FILTER),
+            size_of::<kp::delete_acls_request::DeleteAclsFilter>(),
+        ),
+        (
+            48,
+            of(&QUOTA_COMPONENT),
+            size_of::<kp::describe_client_quotas_request::ComponentData>(),
+        ),
+        (
+            50,
+            of(&USER_NAME),
+            size_of::<kp::describe_user_scram_credentials_request::UserName>(),
+        ),
+        (
+            55,
+            of(&QUORUM_TOPIC),
+            size_of::<kp::describe_quorum_request::TopicData>(),
+        ),
+        (
+            55,
+            of(&QUORUM_PARTITION),
+            size_of::<kp::describe_quorum_request::PartitionData>(),
         ),
         (75, of(&TOPIC_REQUEST), size_of::<dt::TopicRequest>()),
     ]

@@ -2,6 +2,7 @@
 //! own tools. They are clients of any Kafka broker: all of this holds against Apache Kafka too.
 
 mod consume;
+mod input;
 mod produce;
 mod topic;
 

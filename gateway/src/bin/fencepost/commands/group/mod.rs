@@ -1,5 +1,6 @@
 //! `fencepost group`: consumer groups, in the words of Kafka's `kafka-consumer-groups`.
 
+mod csv;
 mod delete;
 mod describe;
 mod offsets;

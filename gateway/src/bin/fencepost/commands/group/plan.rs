@@ -1,113 +1,131 @@
 //! A plan of a reset as a file, as `kafka-consumer-groups --export` writes it and `--from-file`
-//! reads it: lines `TOPIC,PARTITION,OFFSET`, or `GROUP,TOPIC,PARTITION,OFFSET` for several groups.
-//! A field may stand in quotes, in which two stand for one.
+//! reads it: rows `TOPIC,PARTITION,OFFSET`, or `GROUP,TOPIC,PARTITION,OFFSET` for several groups.
+//! A header row may name these columns in any order.
 
 use std::collections::BTreeMap;
 
+use super::csv::{self, Row};
 use super::offsets::Place;
-use crate::output::Failure;
 
-/// New offsets, by the group that the line names.
+/// New offsets, by the group that their row names.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Plan {
-    lines: Vec<(Option<String>, Place, i64)>,
+    groups: BTreeMap<Option<String>, BTreeMap<Place, i64>>,
+}
+
+/// Where the fields of a row are.
+#[derive(Debug, Clone, Copy)]
+struct Columns {
+    group: Option<usize>,
+    topic: usize,
+    partition: usize,
+    offset: usize,
+}
+
+impl Columns {
+    /// `None` if the row is no header.
+    fn named(header: &Row) -> Option<Self> {
+        let find = |name| {
+            header
+                .fields
+                .iter()
+                .position(|field| field.eq_ignore_ascii_case(name))
+        };
+        Some(Self {
+            group: find("group"),
+            topic: find("topic")?,
+            partition: find("partition")?,
+            offset: find("offset").or_else(|| find("new-offset"))?,
+        })
+    }
+
+    fn counted(row: &Row) -> Option<Self> {
+        let topic = row.fields.len().checked_sub(3).filter(|at| *at <= 1)?;
+        Some(Self {
+            group: topic.checked_sub(1),
+            topic,
+            partition: topic + 1,
+            offset: topic + 2,
+        })
+    }
+
+    fn read(self, row: &Row) -> Option<(Option<String>, Place, i64)> {
+        let field = |at: usize| row.fields.get(at).filter(|field| !field.is_empty());
+        let group = match self.group {
+            Some(at) => Some(csv::unguarded(field(at)?).to_owned()),
+            None => None,
+        };
+        let partition = field(self.partition)?
+            .parse()
+            .ok()
+            .filter(|number| *number >= 0)?;
+        let place = (field(self.topic)?.clone(), partition);
+        Some((group, place, field(self.offset)?.parse().ok()?))
+    }
 }
 
 impl Plan {
     /// Reads a file.
-    pub(super) fn parse(text: &str) -> Result<Self, Failure> {
-        let lines = text.lines().zip(1..);
-        let lines = lines.filter(|(line, _)| !line.trim().is_empty());
-        let lines = lines.map(|(line, number)| {
-            parsed(line).ok_or_else(|| {
-                Failure::Usage(format!(
-                    "line {number}: {line:?} is not [GROUP,]TOPIC,PARTITION,OFFSET"
-                ))
-            })
-        });
-        Ok(Self {
-            lines: lines.collect::<Result<_, _>>()?,
-        })
+    ///
+    /// # Errors
+    /// The first bad row.
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        let rows = csv::rows(text, 3)?;
+        let mut plan = Self::default();
+        let Some(first) = rows.first() else {
+            return Ok(plan);
+        };
+        let header = Columns::named(first);
+        for row in rows.iter().skip(usize::from(header.is_some())) {
+            let (line, len, expected) = (row.line, row.fields.len(), first.fields.len());
+            let read = header
+                .or_else(|| Columns::counted(row))
+                .and_then(|at| at.read(row));
+            let (group, place, offset) = read.ok_or_else(|| {
+                let row = row.fields.join(",");
+                format!("line {line}: {row:?} is not [GROUP,]TOPIC,PARTITION,OFFSET")
+            })?;
+            if len > expected || (len < expected && header.is_none()) {
+                let first = first.line;
+                return Err(format!(
+                    "line {first} has {expected} fields, but line {line} has {len}"
+                ));
+            }
+            let other = plan.groups.entry(group).or_default().insert(place, offset);
+            if let Some(other) = other.filter(|other| *other != offset) {
+                return Err(format!(
+                    "line {line}: an earlier row gives this partition offset {other}"
+                ));
+            }
+        }
+        Ok(plan)
     }
 
-    /// Whether a line says for no group in particular.
+    /// Whether its rows name no group.
     pub(super) fn is_of_one_group(&self) -> bool {
-        self.lines.iter().any(|(group, _, _)| group.is_none())
+        self.groups.contains_key(&None)
+    }
+
+    /// The groups that its rows name.
+    pub(super) fn groups(&self) -> impl Iterator<Item = &String> {
+        self.groups.keys().flatten()
     }
 
     /// What it says for a group.
     pub(super) fn of(&self, name: &str) -> BTreeMap<Place, i64> {
-        let of = |group: &Option<String>| group.as_deref().is_none_or(|group| group == name);
-        let lines = self.lines.iter().filter(|(group, _, _)| of(group));
-        lines
-            .map(|(_, place, offset)| (place.clone(), *offset))
-            .collect()
-    }
-}
-
-fn parsed(line: &str) -> Option<(Option<String>, Place, i64)> {
-    let fields = fields(line)?;
-    let (group, rest) = match &fields[..] {
-        [group, rest @ ..] if rest.len() == 3 => (Some(group.clone()), rest),
-        rest => (None, rest),
-    };
-    let [topic, partition, offset] = rest else {
-        return None;
-    };
-    let partition = partition.parse().ok().filter(|number| *number >= 0)?;
-    Some((group, (topic.clone(), partition), offset.parse().ok()?))
-}
-
-/// The fields of a line, without blanks around them; `None` where quotes do not match.
-fn fields(line: &str) -> Option<Vec<String>> {
-    let mut fields = Vec::new();
-    let mut rest = line.trim();
-    loop {
-        let (field, after) = if let Some(quoted) = rest.strip_prefix('"') {
-            unquoted(quoted)?
-        } else {
-            let end = rest.find(',').unwrap_or(rest.len());
-            let (field, after) = rest.split_at(end);
-            (field.trim().to_owned(), after)
-        };
-        fields.push(field);
-        let after = after.trim_start();
-        if after.is_empty() {
-            return Some(fields);
-        }
-        rest = after.strip_prefix(',')?.trim_start();
-    }
-}
-
-/// A field whose quote was opened, and what stands behind it.
-fn unquoted(text: &str) -> Option<(String, &str)> {
-    let mut field = String::new();
-    let mut rest = text;
-    loop {
-        let (before, after) = rest.split_once('"')?;
-        field.push_str(before);
-        match after.strip_prefix('"') {
-            Some(again) => {
-                field.push('"');
-                rest = again;
-            }
-            None => return Some((field, after)),
-        }
+        let named = || self.groups.get(&Some(name.to_owned()));
+        self.groups
+            .get(&None)
+            .or_else(named)
+            .cloned()
+            .unwrap_or_default()
     }
 }
 
 /// One line of a plan; `group` where there are several.
 pub(super) fn line(group: Option<&str>, topic: &str, partition: i32, offset: i64) -> String {
-    let group = group.map_or_else(String::new, |group| quoted(group) + ",");
-    format!("{group}{},{partition},{offset}\n", quoted(topic))
-}
-
-fn quoted(field: &str) -> String {
-    if field.contains([',', '"', ' ', '\n', '\r']) {
-        format!("\"{}\"", field.replace('"', "\"\""))
-    } else {
-        field.to_owned()
-    }
+    let group = group.map_or_else(String::new, |group| csv::text_field(group) + ",");
+    format!("{group}{topic},{partition},{offset}\n")
 }
 
 #[cfg(test)]
@@ -115,53 +133,60 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_read_line_by_line() {
-        let plan = Plan::parse("a,0,5\n\n b , 1 , 6 \n").unwrap();
-        assert!(plan.is_of_one_group());
-        let read = plan.of("any");
-        assert_eq!(read.get(&("a".to_owned(), 0)), Some(&5));
-        assert_eq!(read.get(&("b".to_owned(), 1)), Some(&6));
+    fn a_plan_is_read_as_spreadsheets_save_it() {
+        let expected = [(("a".to_owned(), 0), 5), (("b".to_owned(), 1), 6)].into();
+        for text in [
+            "a,0,5\n\n b , 1 , 6 \n",
+            "a,0,5\rb,1,6",
+            ",,\r\na,0,5,,\r\n,,\r\n\"b\",\"1\",\"6\",,\r\n",
+            ";;\na;0;5\nb;1;6\n",
+            "sep=;\r\na;0;5\r\nb;1;6\r\n",
+            "a\t0\t5\nb\t1\t6\n",
+            "TOPIC,PARTITION,OFFSET\na,0,5\nb,1,6\n",
+            "Offset;Topic;Partition;Note\n5;a;0;x, y\n6;b;1\n",
+            "g,a,0,5\nh,a,0,7\ng,b,1,6\ng,a,0,5\n",
+        ] {
+            assert_eq!(Plan::parse(text).unwrap().of("g"), expected, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn a_bad_row_is_reported_with_its_line() {
         for bad in [
             "a,0",
             "a,0,5,6,7",
             "a,-1,5",
             "a,0,x",
+            "a,1,1.2E+11",
+            ",0,5",
+            "a,0,6",
             "\"a,0,5",
             "\"a\"b,0,5",
             "a,0,\"1",
-            "a,0,5\rb,0,7",
         ] {
-            let text = format!("a,0,5\n{bad}\n");
-            let refused = Plan::parse(&text).unwrap_err().to_string();
-            assert!(refused.starts_with("line 2"), "{bad}: {refused}");
+            let error = Plan::parse(&format!("a,0,5\r\n\r\n{bad}\n")).unwrap_err();
+            assert!(error.starts_with("line 3"), "{bad}: {error}");
         }
-    }
-
-    #[test]
-    fn blanks_are_trimmed_outside_quotes_only() {
-        let plan = Plan::parse("\" g \" , \"a\" , 0 , 5\n").unwrap();
-        assert_eq!(plan.of(" g "), [(("a".to_owned(), 0), 5)].into());
-        assert_eq!(line(Some(" g "), "a", 0, 5), "\" g \",a,0,5\n");
-    }
-
-    #[test]
-    fn groups_have_their_own_lines() {
-        let plan = Plan::parse("g1,a,0,5\n\"g,\"\"2\"\"\",\"a\",0,6\n").unwrap();
-        assert!(!plan.is_of_one_group());
-        let place = ("a".to_owned(), 0);
-        assert_eq!(plan.of("g1"), [(place.clone(), 5)].into());
-        assert_eq!(plan.of("g,\"2\""), [(place, 6)].into());
-        assert_eq!(plan.of("g3"), BTreeMap::new());
+        let error = Plan::parse("rs,1,1,200\nrs,0,4\n").unwrap_err();
+        assert_eq!(error, "line 1 has 4 fields, but line 2 has 3");
     }
 
     #[test]
     fn what_is_exported_is_read_again() {
-        for group in ["g", "g,1", "a \"b\""] {
-            let written = line(Some(group), "t", 3, 9);
-            let read = Plan::parse(&written).unwrap();
-            assert_eq!(read.of(group), [(("t".to_owned(), 3), 9)].into());
+        for group in [
+            "g", "g,1", "a;b;c", "a \"b\"", " g ", "1\r\n2", "=1+1", "'=x", "'x", "\tx",
+        ] {
+            let plan = Plan::parse(&line(Some(group), "t", 3, 9)).unwrap();
+            assert!(!plan.is_of_one_group());
+            assert_eq!(
+                plan.of(group),
+                [(("t".to_owned(), 3), 9)].into(),
+                "{group:?}"
+            );
+            assert_eq!(plan.of("other"), BTreeMap::new());
         }
         assert_eq!(line(None, "t", 3, 9), "t,3,9\n");
         assert_eq!(line(Some("g"), "t", 3, 9), "g,t,3,9\n");
+        assert_eq!(line(Some("=1+1"), "t", 3, 9), "'=1+1,t,3,9\n");
     }
 }

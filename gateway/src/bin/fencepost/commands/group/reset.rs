@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Args;
+use gateway::config::read_text;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp};
@@ -14,7 +15,10 @@ use super::plan::{self, Plan};
 use super::scope::{self, Topics};
 use super::{Chosen, partly};
 use crate::client::Client;
-use crate::output::{Failure, Format, Row, check, render};
+use crate::output::{Failure, Format, Row, check, complain, render};
+
+/// Largest file of a plan, MiB.
+const FILE_MIB_MAX: u64 = 256;
 
 /// Arguments of `fencepost group reset-offsets`.
 #[derive(Debug, Clone, Args)]
@@ -65,7 +69,7 @@ struct Strategy {
     /// To the first record of the time so long ago, ISO 8601: P1DT2H
     #[arg(long, value_name = "DURATION")]
     by_duration: Option<String>,
-    /// To the offsets of a file of lines TOPIC,PARTITION,OFFSET, or GROUP,TOPIC,PARTITION,OFFSET
+    /// To the offsets of a CSV file of rows TOPIC,PARTITION,OFFSET, or GROUP,TOPIC,PARTITION,OFFSET
     /// for several groups
     #[arg(long, value_name = "FILE")]
     from_file: Option<PathBuf>,
@@ -139,14 +143,14 @@ impl Reset {
             let what = "one of --topic and --all-topics is needed";
             return Err(Failure::Usage(what.to_owned()));
         }
-        let groups = self.groups.names(client).await?;
+        let mut groups = self.groups.names(client).await?;
         let several = self.groups.all_groups || groups.len() > 1;
-        if let Target::Listed(plan) = &target
-            && several
-            && plan.is_of_one_group()
-        {
-            let what = "--from-file: for several groups each line begins with its group";
-            return Err(Failure::Usage(what.to_owned()));
+        if let Target::Listed(plan) = &target {
+            if several && plan.is_of_one_group() {
+                let what = "--from-file: for several groups each line begins with its group";
+                return Err(Failure::Usage(what.to_owned()));
+            }
+            self.check_plan(client, plan, &mut groups).await?;
         }
         let mut rows = Vec::new();
         let mut failed = None;
@@ -179,6 +183,41 @@ impl Reset {
         }
     }
 
+    /// Checks every row that applies before any is committed. Of all groups, keeps those with rows.
+    async fn check_plan(
+        &self,
+        client: &mut Client,
+        plan: &Plan,
+        groups: &mut Vec<String>,
+    ) -> Result<(), Failure> {
+        if self.groups.all_groups {
+            for group in plan.groups().filter(|group| !groups.contains(group)) {
+                complain(&format!(
+                    "warning: group {group} does not exist; name it to create it"
+                ));
+            }
+            groups.retain(|group| !plan.of(group).is_empty());
+            if groups.is_empty() {
+                return Err(Failure::Refused(
+                    "--from-file: no rows for any group".to_owned(),
+                ));
+            }
+        }
+        let mut listed = BTreeMap::new();
+        for group in groups {
+            let rows = plan.of(group);
+            if rows.is_empty() {
+                return Err(Failure::Refused(format!(
+                    "--from-file: no rows for group {group}"
+                )));
+            }
+            listed.extend(rows);
+        }
+        let committed = BTreeMap::new();
+        let known = self.known(client, &Target::Current, &committed, &listed);
+        known.await.map(drop)
+    }
+
     async fn one(
         &self,
         client: &mut Client,
@@ -201,6 +240,17 @@ impl Reset {
         let mut moved = BTreeMap::new();
         for (place, known) in &known {
             if let Some(offset) = decide(target, place, *known)? {
+                let asked = match target {
+                    Target::Offset(asked) => Some(*asked),
+                    _ => known.listed,
+                };
+                if let Some(asked) = asked.filter(|asked| *asked != offset) {
+                    let (topic, partition) = place;
+                    complain(&format!(
+                        "warning: offset {asked} is outside {topic}-{partition}; group {group} \
+                         gets {offset}"
+                    ));
+                }
                 moved.insert(place.clone(), offset);
             }
         }
@@ -268,9 +318,10 @@ impl Strategy {
         } else if let Some(text) = &self.by_duration {
             Target::Time(before(now_ms, text)?)
         } else if let Some(path) = &self.from_file {
-            let failed = |error| Failure::Usage(format!("{}: {error}", path.display()));
-            let text = std::fs::read_to_string(path).map_err(failed)?;
-            Target::Listed(Plan::parse(&text)?)
+            let text = read_text(path, FILE_MIB_MAX).map_err(|error| error.to_string());
+            let plan = text.and_then(|text| Plan::parse(&text));
+            let failed = |why| Failure::Usage(format!("{}: {why}", path.display()));
+            Target::Listed(plan.map_err(failed)?)
         } else if to_earliest {
             Target::Earliest
         } else if to_latest {

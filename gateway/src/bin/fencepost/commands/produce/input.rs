@@ -4,7 +4,7 @@ use std::io::{self, Read};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use store_adapter::runtime::Env;
 use tokio::sync::mpsc;
 
@@ -14,6 +14,8 @@ const READ_LEN: usize = 64 << 10;
 const RECORD_LEN_MAX: usize = 32 << 20;
 /// Parts of the input that wait to be sent.
 const WAITING: usize = 4;
+
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// Records in order.
 pub(super) type Part = Result<Vec<Bytes>, String>;
@@ -110,11 +112,14 @@ struct Splitter {
     rest: BytesMut,
     /// Bytes of it in which no delimiter begins.
     searched: usize,
+    /// The input is lines of text, and a byte order mark may still come.
+    at_start: bool,
 }
 
 impl Splitter {
     fn new(delimiter: Vec<u8>) -> Self {
         Self {
+            at_start: delimiter.ends_with(b"\n"),
             delimiter,
             rest: BytesMut::new(),
             searched: 0,
@@ -124,6 +129,11 @@ impl Splitter {
     /// The records that `bytes` completes.
     fn push(&mut self, bytes: &[u8]) -> Part {
         self.rest.extend_from_slice(bytes);
+        if self.at_start && self.rest.starts_with(BYTE_ORDER_MARK) {
+            self.rest.advance(BYTE_ORDER_MARK.len());
+            (self.at_start, self.searched) = (false, 0);
+        }
+        self.at_start &= BYTE_ORDER_MARK.starts_with(&self.rest);
         let mut records = Vec::new();
         while let Some(end) = self.find() {
             let mut record = self.rest.split_to(end + self.delimiter.len());

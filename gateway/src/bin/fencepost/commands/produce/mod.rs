@@ -54,7 +54,8 @@ pub(crate) struct Produce {
     /// What stands between the key and the value of a record
     #[arg(short = 'K', long, value_name = "DELIM")]
     key_delimiter: Option<Delimiter>,
-    /// What stands behind each record [default: \n]
+    /// What ends each record [default: \n]. A carriage return before it stays in the record (use
+    /// '\r\n' for Windows files), and an empty line is an empty record
     #[arg(short = 'D', long, value_name = "DELIM")]
     delimiter: Option<Delimiter>,
     /// A header of every record, without = one that is null; can be repeated
@@ -424,7 +425,9 @@ fn reworded(failure: &Failure, words: String) -> Failure {
         Failure::Usage(_) => Failure::Usage(words),
         Failure::Unreachable(_) => Failure::Unreachable(words),
         Failure::TimedOut(_) => Failure::TimedOut(words),
-        Failure::Refused(_) | Failure::Partly { .. } => Failure::Refused(words),
+        Failure::Refused(_) | Failure::Report(_) | Failure::Partly { .. } => {
+            Failure::Refused(words)
+        }
     }
 }
 

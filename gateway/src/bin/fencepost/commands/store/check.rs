@@ -111,7 +111,7 @@ impl Check {
         if outcome.findings.is_empty() {
             return Ok(text);
         }
-        Err(Failure::Refused(format!(
+        Err(Failure::Report(format!(
             "{} findings\n{}",
             outcome.findings.len(),
             text.trim_end()

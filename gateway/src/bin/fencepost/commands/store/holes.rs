@@ -70,11 +70,11 @@ impl Holes {
         };
         let refused = match opened.whole() {
             Ok(()) => String::new(),
-            Err(Failure::Refused(why)) => format!("\n{why}"),
+            Err(Failure::Report(why)) => format!("\n{why}"),
             Err(other) => return Err(other),
         };
         let named = self.named.join("\n");
-        Err(Failure::Refused(format!(
+        Err(Failure::Report(format!(
             "this could not be read, and is left out:\n{named}{more}{refused}"
         )))
     }

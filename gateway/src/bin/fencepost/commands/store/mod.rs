@@ -190,7 +190,7 @@ impl Opened {
         let refused: Vec<String> = refused
             .map(|(path, why)| format!("\n{path}: {why}"))
             .collect();
-        Err(Failure::Refused(format!(
+        Err(Failure::Report(format!(
             "what lies in these could not be read:{}",
             refused.concat()
         )))

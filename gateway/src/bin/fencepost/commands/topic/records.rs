@@ -1,11 +1,10 @@
 //! `fencepost topic delete-records`.
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use gateway::config::read_text;
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
@@ -21,7 +20,7 @@ use crate::output::{Failure, Row, check};
 /// Instead of an offset: the high watermark.
 const EVERYTHING: i64 = -1;
 /// Longest file that is read, bytes.
-const FILE_LEN_MAX: u64 = 16 << 20;
+const FILE_MIB_MAX: u64 = 16;
 
 /// Arguments of `fencepost topic delete-records`.
 #[derive(Debug, Clone, Args)]
@@ -206,10 +205,7 @@ fn read(path: &Path) -> Result<BTreeMap<Place, i64>, Failure> {
     let refuse = |why: &dyn std::fmt::Display| {
         Failure::Usage(format!("--offset-json-file {}: {why}", path.display()))
     };
-    let file = File::open(path).map_err(|error| refuse(&error))?;
-    let mut json = String::new();
-    let read = file.take(FILE_LEN_MAX).read_to_string(&mut json);
-    read.map_err(|error| refuse(&error))?;
+    let json = read_text(path, FILE_MIB_MAX).map_err(|error| refuse(&error))?;
     let asked: Asked = serde_json::from_str(&json).map_err(|error| refuse(&error))?;
     let mut wanted = BTreeMap::new();
     for one in asked.partitions {

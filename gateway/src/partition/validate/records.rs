@@ -1,0 +1,139 @@
+//! Checks of the single records of a batch: offsets, timestamps and keys.
+
+use store_adapter::batch::BatchHeader;
+use store_adapter::records::{Record, Records, walk};
+
+use super::{InvalidRecord, RecordRefusal, RefusedRecord, ValidateError};
+use crate::config::{TimestampType, TopicRules};
+
+const NO_TIMESTAMP: i64 = -1;
+/// Records that an answer names one by one; a batch may claim more than its bytes can hold.
+const RECORD_ERRORS_MAX: usize = 65_536;
+
+/// The rules that concern single records.
+pub(super) struct RecordCheck<'a> {
+    rules: &'a TopicRules,
+    header: BatchHeader,
+    max_timestamp: i64,
+    now_ms: i64,
+    /// The batch claims that the log set its timestamps.
+    claims_append_time: bool,
+    refused: Vec<RefusedRecord>,
+    timestamp_refused: bool,
+}
+
+impl<'a> RecordCheck<'a> {
+    pub(super) fn new(rules: &'a TopicRules, header: &BatchHeader, now_ms: i64) -> Self {
+        Self {
+            rules,
+            // The records' own timestamps count, whatever the header claims.
+            header: BatchHeader {
+                attributes: header.attributes & !0x08,
+                ..*header
+            },
+            max_timestamp: NO_TIMESTAMP,
+            now_ms,
+            claims_append_time: header.is_log_append_time(),
+            refused: Vec::new(),
+            timestamp_refused: false,
+        }
+    }
+
+    /// Checks uncompressed records. Returns the largest timestamp, -1 if there is none.
+    pub(super) fn plain(mut self, records: &[u8]) -> Result<i64, ValidateError> {
+        let records = Records::unpacked(&self.header, records).map_err(InvalidRecord::Record)?;
+        for (index, record) in (0..).zip(records) {
+            self.record(index, &record.map_err(InvalidRecord::Record)?)?;
+        }
+        self.finish()
+    }
+
+    /// The same for compressed records. Their decompressed size is subtracted from `budget`.
+    pub(super) fn compressed(
+        mut self,
+        records: &[u8],
+        budget: &mut usize,
+    ) -> Result<i64, ValidateError> {
+        let header = self.header;
+        // A batch that fails has used an unknown part of the budget.
+        let max = std::mem::take(budget);
+        *budget = max
+            - walk(&header, records, max, |index, record| {
+                self.record(index, record)
+            })?;
+        self.finish()
+    }
+
+    #[inline]
+    fn record(&mut self, index: i32, record: &Record<'_>) -> Result<(), InvalidRecord> {
+        if record.offset_delta != index {
+            return Err(InvalidRecord::OffsetDelta {
+                index,
+                offset_delta: record.offset_delta,
+            });
+        }
+        self.max_timestamp = self.max_timestamp.max(record.timestamp);
+        if self.rules.compact && record.key.is_none() {
+            self.refuse(index, RecordRefusal::NullKey);
+        } else if let Some(why) = self.timestamp(record.timestamp) {
+            self.refuse(index, why);
+        }
+        Ok(())
+    }
+
+    /// A compressed batch: the first record's timestamp and the largest are known, keys are not.
+    pub(super) fn header_only(mut self) -> Result<i64, ValidateError> {
+        let header = self.header;
+        self.max_timestamp = header.max_timestamp;
+        match self.timestamp(header.max_timestamp) {
+            Some(RecordRefusal::TimestampType) => {
+                // Every record has it.
+                for index in 0..header.records_count {
+                    self.refuse(index, RecordRefusal::TimestampType);
+                    if self.refused.len() == RECORD_ERRORS_MAX {
+                        break;
+                    }
+                }
+            }
+            // Which record has it is not known.
+            Some(_) => self.timestamp_refused = true,
+            None => {
+                if let Some(why) = self.timestamp(header.base_timestamp) {
+                    self.refuse(0, why);
+                }
+            }
+        }
+        self.finish()
+    }
+
+    fn timestamp(&self, timestamp: i64) -> Option<RecordRefusal> {
+        let create_time = self.rules.timestamp_type == TimestampType::CreateTime;
+        if !create_time || timestamp == NO_TIMESTAMP {
+            return self
+                .claims_append_time
+                .then_some(RecordRefusal::TimestampType);
+        }
+        let age = self.now_ms.saturating_sub(timestamp);
+        let ahead = timestamp.saturating_sub(self.now_ms);
+        let refused =
+            age > self.rules.timestamp_before_max_ms || ahead > self.rules.timestamp_after_max_ms;
+        refused.then_some(RecordRefusal::Timestamp(timestamp))
+    }
+
+    fn refuse(&mut self, index: i32, why: RecordRefusal) {
+        self.timestamp_refused |= why != RecordRefusal::NullKey;
+        if self.refused.len() < RECORD_ERRORS_MAX {
+            self.refused.push(RefusedRecord { index, why });
+        }
+    }
+
+    fn finish(self) -> Result<i64, ValidateError> {
+        if self.timestamp_refused {
+            Err(ValidateError::InvalidTimestamp(self.refused))
+        } else if self.refused.is_empty() {
+            Ok(self.max_timestamp)
+        } else {
+            Err(ValidateError::InvalidRecords(self.refused))
+        }
+    }
+}
