@@ -41,7 +41,9 @@ use crate::loadgen;
 use crate::process::repository;
 
 /// Rows of the table that this command can measure.
-const ROWS: &[u8] = &[1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17];
+const ROWS: &[u8] = &[
+    1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18,
+];
 
 /// Options of the benchmark.
 #[derive(Debug, Parser)]
@@ -155,7 +157,7 @@ fn benchmark(args: &Args) -> Result<String> {
 /// the next begins.
 fn session(args: &Args, subject: Subject, dir: &Path, results: &mut Results) -> Result<()> {
     let wants = |rows: &[u8]| rows.iter().any(|row| args.rows.contains(row));
-    if wants(&[1, 2, 3, 4, 5, 6, 14]) {
+    if wants(&[1, 2, 3, 4, 5, 6, 14, 18]) {
         let broker = Running::start(subject, dir)?;
         Session::new(args, broker, results)?.measure()?;
     }

@@ -1,4 +1,4 @@
-//! Rows 1 to 6 and 14: one session with one broker.
+//! Rows 1 to 6, 14 and 18: one session with one broker.
 
 #![allow(
     clippy::cast_precision_loss,
@@ -35,6 +35,10 @@ const LIMIT_CASES: [(usize, i32, usize); 8] = [
     (1024 * 1024, 256, 16),
 ];
 
+/// Rounds of warm-up for Apache Kafka, of 15 s each. Its rate rises for about 100 s on two cores.
+const WARM_ROUNDS_MIN: u32 = 7;
+const WARM_ROUNDS_MAX: u32 = 20;
+
 /// How much smaller everything is with `--quick`.
 const QUICK_SHARE: u64 = 20;
 
@@ -70,7 +74,10 @@ impl<'a> Session<'a> {
                 rss as f64 / MIB_BYTES,
             );
         }
-        if [1, 2, 3, 4, 5, 6, 14].iter().any(|row| self.wants(*row)) {
+        if [1, 2, 3, 4, 5, 6, 14, 18]
+            .iter()
+            .any(|row| self.wants(*row))
+        {
             self.warm_up()?;
         }
         if [1, 2, 5].iter().any(|row| self.wants(*row)) {
@@ -93,6 +100,13 @@ impl<'a> Session<'a> {
             let under: Vec<String> = under.map(|row| row.to_string()).collect();
             let what = format!("resident memory, highest under rows {}", under.join(", "));
             self.add(14, &what, MIB, rss as f64 / MIB_BYTES);
+        }
+        if self.wants(18) {
+            for codec in ["none", "lz4", "zstd"] {
+                for batch in [64 << 10, 1 << 20] {
+                    self.compressed_case(codec, batch)?;
+                }
+            }
         }
         if self.wants(6) {
             self.fetch_limit()?;
@@ -137,14 +151,67 @@ impl<'a> Session<'a> {
         loadgen(&self.broker.address(), command)
     }
 
-    /// A JVM is slow until its hot code is compiled: the same work, not measured.
+    /// A JVM is slow until its hot code is compiled, so each broker gets the same work first.
+    /// Apache Kafka gets it until its rate stops rising.
     fn warm_up(&mut self) -> Result<()> {
-        self.client.create_topic("warm", 16)?;
-        let count = self.share(1_000_000);
         progress("warm-up");
-        rdkafka::produce(&self.broker.address(), "warm", 1024, count)?;
-        rdkafka::consume(&self.broker.address(), "warm", 16, count)?;
-        self.client.delete_topic("warm")
+        if [1, 2, 5].iter().any(|row| self.wants(*row)) {
+            self.client.create_topic("warm", 16)?;
+            let count = self.share(1_000_000);
+            rdkafka::produce(&self.broker.address(), "warm", 1024, count)?;
+            rdkafka::consume(&self.broker.address(), "warm", 16, count)?;
+            self.client.delete_topic("warm")?;
+        }
+        let mut best = 0.0;
+        for round in 1..=WARM_ROUNDS_MAX {
+            let mut rate = 0.0;
+            for codec in ["none", "lz4", "zstd"] {
+                rate += self
+                    .produce_at_limit(&format!("warm-{round}-{codec}"), codec, 64 << 10)?
+                    .0;
+            }
+            progress(&format!("warm-up round {round}: {:.0} MB/s", rate / 3.0));
+            let is_warm = round >= WARM_ROUNDS_MIN && rate < best * 1.02;
+            if is_warm || self.quick || !self.broker.subject.is_kafka() {
+                break;
+            }
+            best = rate.max(best);
+        }
+        Ok(())
+    }
+
+    /// Produces to a new topic and deletes it. Returns MB/s and CPU seconds per GB, both of
+    /// uncompressed values.
+    fn produce_at_limit(&mut self, topic: &str, codec: &str, batch: usize) -> Result<(f64, f64)> {
+        self.client.create_topic(topic, 16)?;
+        let compression = match codec {
+            "none" => String::new(),
+            codec => format!("--compression {codec}"),
+        };
+        let before = self.broker.process().cpu_seconds()?;
+        let report = self.load(&format!(
+            "produce --topic {topic} --partitions 16 --connections 16 --record-bytes 1024 \
+             --batch-bytes {batch} {} {compression}",
+            self.seconds()
+        ))?;
+        let cpu = self.broker.process().cpu_seconds()? - before;
+        self.client.expect_records(topic, 16, report.all_records)?;
+        self.client.delete_topic(topic)?;
+        let ratio = report.records as f64 * 1024.0 / report.bytes as f64;
+        let gigabytes = report.all_records as f64 * 1024.0 / 1e9;
+        Ok((report.mb_per_second * ratio, cpu / gigabytes))
+    }
+
+    /// Row 18: batches that the broker decompresses to validate them.
+    fn compressed_case(&mut self, codec: &str, batch: usize) -> Result<()> {
+        let (rate, cpu) = self.produce_at_limit(&format!("{codec}-{batch}"), codec, batch)?;
+        let what = format!(
+            "produce, compression {codec}, {} KiB uncompressed",
+            batch / 1024
+        );
+        self.add(18, &what, MB_PER_SECOND, rate);
+        self.add(18, &format!("broker CPU, {what}"), CPU_PER_GB, cpu);
+        Ok(())
     }
 
     /// Rows 1, 2 and 5: librdkafka writes a topic and reads it back.

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use anyhow::{Result, bail};
 use clap::{Parser, ValueEnum};
 
-use crate::raw::batch::HEADER_LEN;
+use crate::raw::batch::{Codec, HEADER_LEN};
 
 /// Direction of the load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -62,6 +62,9 @@ pub struct Args {
     /// Value length of one record.
     #[arg(long, default_value_t = 1_024)]
     pub record_bytes: usize,
+    /// Compress batches, whose values are then text; --batch-bytes is their size before that.
+    #[arg(long, value_enum)]
+    pub compression: Option<Codec>,
     /// Batches in one Produce request, each for another partition.
     #[arg(long, default_value_t = 1)]
     pub batches_per_request: usize,

@@ -180,6 +180,7 @@ fn producers(
         args.batch_bytes,
         args.record_bytes,
         timestamp_ms,
+        args.compression,
     )?);
     let template = Template::new(&args.topic, args.acks, args.batches_per_request, tail)?;
     let template = Arc::new(template);

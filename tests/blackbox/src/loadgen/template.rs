@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::raw::CLIENT_ID;
-use crate::raw::batch::{BatchSpec, CRC_AT, CRC_FROM, HEADER_LEN, PRODUCER_ID_AT, Record};
+use crate::raw::batch::{BatchSpec, CRC_AT, CRC_FROM, Codec, HEADER_LEN, PRODUCER_ID_AT, Record};
 
 /// Version of Produce that is sent: the newest with topic names that implies nothing of the
 /// second transaction protocol.
@@ -37,7 +37,12 @@ pub(super) struct Tail {
 
 impl Tail {
     /// Random records of `record_bytes` each, as many as fit a batch of `batch_bytes`.
-    pub(super) fn new(batch_bytes: usize, record_bytes: usize, timestamp_ms: i64) -> Result<Self> {
+    pub(super) fn new(
+        batch_bytes: usize,
+        record_bytes: usize,
+        timestamp_ms: i64,
+        codec: Option<Codec>,
+    ) -> Result<Self> {
         let mut random = fastrand::Rng::with_seed(0x5EED);
         let mut spec = BatchSpec {
             timestamp_ms,
@@ -48,11 +53,23 @@ impl Tail {
         while room >= record_bytes + 16 {
             let mut value = vec![0; record_bytes];
             random.fill(&mut value);
+            if codec.is_some() {
+                // Events that compress about as JSON does.
+                let event = || {
+                    let (user, item) = (random.u32(..100_000), random.u16(..500));
+                    format!(r#"{{"type":"page_view","user":{user},"path":"/items/{item}"}}"#)
+                };
+                let events = std::iter::repeat_with(event).flat_map(String::into_bytes);
+                value = events.take(record_bytes).collect();
+            }
             spec.records.push(Record::value(value));
             room -= record_bytes + 16;
         }
         let records = i32::try_from(spec.records.len()).context("too many records in a batch")?;
-        let batch = spec.build();
+        let mut batch = spec.build();
+        if let Some(codec) = codec {
+            batch = codec.compress(&batch)?;
+        }
         let header = batch
             .first_chunk::<HEADER_LEN>()
             .context("a batch without header")?;
@@ -213,7 +230,7 @@ mod tests {
 
     #[test]
     fn the_crate_decodes_a_patched_request_and_every_crc_is_true() {
-        let tail = Arc::new(Tail::new(4_000, 100, 1_700_000_000_000).unwrap());
+        let tail = Arc::new(Tail::new(4_000, 100, 1_700_000_000_000, None).unwrap());
         let template = Template::new("t", -1, 3, Arc::clone(&tail)).unwrap();
         let stamp = |i: i32| Stamp {
             partition: i,
@@ -259,7 +276,7 @@ mod tests {
             (200, 100),
             (16_384, 100),
         ] {
-            let tail = Tail::new(batch, record, 0).unwrap();
+            let tail = Tail::new(batch, record, 0, None).unwrap();
             assert!(
                 tail.batch_len() <= batch && tail.records >= 1,
                 "{batch} {record}"
