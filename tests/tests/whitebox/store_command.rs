@@ -510,6 +510,14 @@ async fn a_manifest_that_is_damaged_or_tells_of_more_is_found() {
 
 /// A group with an offset, and a transactional id of which there is a second session.
 async fn coordinated(client: &mut RawClient) {
+    // Coordinators load after the broker is ready. The second session comes after this one.
+    let mut pace = tokio::time::interval(Duration::from_millis(20));
+    for _ in 0..3000 {
+        if offset(client).await != 14 && session(client, Some("payments")).await != 14 {
+            break;
+        }
+        pace.tick().await;
+    }
     let partition = OffsetCommitRequestPartition::default().with_committed_offset(1);
     let topic = OffsetCommitRequestTopic::default()
         .with_name(ops::topic_name("orders"))
@@ -520,9 +528,7 @@ async fn coordinated(client: &mut RawClient) {
         .with_topics(vec![topic]);
     let committed = client.call(&request, 8).await.unwrap();
     assert_eq!(committed.topics[0].partitions[0].error_code, 0);
-    for _ in 0..2 {
-        assert_eq!(session(client, Some("payments")).await, 0);
-    }
+    assert_eq!(session(client, Some("payments")).await, 0);
 }
 
 /// The code of a new session, of a transactional id or of none.
