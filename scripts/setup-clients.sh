@@ -170,6 +170,8 @@ step_go() {
     mkdir -p "$cache/clients/bin"
     (cd "$repo/tests/clients/go" && CGO_ENABLED=0 go build -trimpath -mod=readonly \
         -o "$cache/clients/bin/flights-franz-go" .) || die "the franz-go program does not build"
+    (cd "$repo/tests/clients/go-timestamps" && CGO_ENABLED=0 go build -trimpath -mod=readonly \
+        -o "$cache/clients/bin/go-timestamps" .) || die "failed to build go-timestamps"
     # The tests of the package itself, as a program.
     (cd "$repo/tests/clients/go" && CGO_ENABLED=0 go test -c -trimpath -mod=readonly -vet=off \
         -o "$cache/clients/bin/kgo.test" github.com/twmb/franz-go/pkg/kgo) \

@@ -146,6 +146,7 @@ stage_kafka() {
     FENCEPOST_WIRE_TXN_VERSION=1 wire --ignored txn_apis:: || status=1
     export FENCEPOST_WIRE_TARGET=kafka
     wire frames:: bodies:: records:: errors:: groups:: offsets:: broker_configs:: \
+        compression:: admin_tools:: configs:: \
         r15_the_leader_is_named || status=1
     for version in 1 2; do
         FENCEPOST_WIRE_TXN_VERSION=$version wire --include-ignored txn_apis:: transactions:: ||

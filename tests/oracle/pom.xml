@@ -1,6 +1,6 @@
 <?xml version="1.0" encoding="UTF-8"?>
 <!-- What `mvn dependency:copy-dependencies` needs to assemble a runnable Apache Kafka node, its tools,
-     Kafka Streams and Kafka Connect with its connectors for files. -->
+     Kafka Streams, MirrorMaker and Kafka Connect with its connectors for files. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>fencepost</groupId>
@@ -34,6 +34,11 @@
     <dependency>
       <groupId>org.apache.kafka</groupId>
       <artifactId>connect-file</artifactId>
+      <version>${kafka.version}</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.kafka</groupId>
+      <artifactId>connect-mirror</artifactId>
       <version>${kafka.version}</version>
     </dependency>
     <dependency>

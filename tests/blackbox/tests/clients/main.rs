@@ -9,4 +9,5 @@ mod groups;
 mod pipes;
 mod quickstart;
 mod suites;
+mod timestamps;
 mod txn_clients;

@@ -7,6 +7,7 @@
 //! side is killed.
 
 mod connect;
+mod mirror;
 mod streams;
 
 use std::path::Path;

@@ -1,0 +1,65 @@
+//! kafka-go 0.4.49 and sarama 1.45.0, whose compressed batches have a wrong time in the header.
+//! `FENCEPOST_FLIGHTS_BROKER=kafka` runs this against Apache Kafka.
+
+use std::process::Command;
+use std::time::{Duration, SystemTime};
+
+use blackbox::flights::broker::{Broker, Kind};
+use blackbox::flights::child::need;
+use blackbox::flights::wall::Deadline;
+use blackbox::process::cache_dir;
+use blackbox::raw::{RawClient, ops};
+
+const WEEK: [(&str, &str); 1] = [("retention.ms", "604800000")];
+const EARLIEST: i64 = -2;
+
+fn produce(broker: &str, library: &str, topic: &str, codec: &str, times: &[i64]) {
+    let program = cache_dir().join("clients/bin/go-timestamps");
+    need(&program, "run scripts/setup-clients.sh go").unwrap();
+    let mut command = Command::new(program);
+    command.args([library, broker, topic, codec]);
+    let output = command.args(times.iter().map(i64::to_string)).output();
+    let output = output.unwrap();
+    assert!(output.status.success(), "{topic}: {output:?}");
+}
+
+async fn offset_at(client: &mut RawClient, topic: &str, time: i64) -> i64 {
+    ops::list_offsets(client, topic, 1, time).await.unwrap()[0]
+}
+
+#[tokio::test]
+#[ignore = "stage clients: needs Go"]
+async fn records_of_kafka_go_and_sarama_are_kept_found_and_deleted_by_their_own_times() {
+    let dir = tempfile::tempdir().unwrap();
+    let soon = [
+        ("log.retention.check.interval.ms", "100"),
+        ("log.initial.task.delay.ms", "100"),
+    ];
+    let broker = Broker::start_with(Kind::from_env().unwrap(), dir.path(), &soon).unwrap();
+    let address = broker.address().to_string();
+    let mut client = RawClient::connect(&address).await.unwrap();
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis();
+    let now = i64::try_from(now).unwrap();
+    let old = now - 8 * 86_400_000;
+    let mut pace = tokio::time::interval(Duration::from_millis(50));
+    for library in ["kafka-go", "sarama"] {
+        for codec in ["gzip", "snappy", "lz4", "zstd"] {
+            let [kept, expired] = ["kept", "expired"].map(|end| format!("{library}-{codec}-{end}"));
+            for (topic, times) in [(&kept, [now, now + 5, old]), (&expired, [old; 3])] {
+                ops::create_topic(&mut client, topic, 1, &WEEK)
+                    .await
+                    .unwrap();
+                produce(&address, library, topic, codec, &times);
+            }
+            let deadline = Deadline::after(Duration::from_mins(2));
+            while offset_at(&mut client, &expired, EARLIEST).await < 3 {
+                deadline.check(&format!("deletion of {expired}")).unwrap();
+                pace.tick().await;
+            }
+            for (time, offset) in [(EARLIEST, 0), (now, 0), (now + 1, 1), (now + 6, -1)] {
+                let found = offset_at(&mut client, &kept, time).await;
+                assert_eq!(found, offset, "{kept} at {time}");
+            }
+        }
+    }
+}
