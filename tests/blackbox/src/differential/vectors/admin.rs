@@ -258,6 +258,7 @@ pub(super) async fn configs(play: &mut Play) -> Result<()> {
 const OWN_KEYS: &[&str] = &[
     "admin.listen",
     "admin.token.file",
+    "cluster.id",
     "connections.write.stall.ms",
     "enable.faults",
     "flush.policy",
