@@ -271,7 +271,9 @@ async fn a_slow_reader_of_a_topic_that_is_compacted_gets_all_of_its_answer() {
         assert_eq!(produce(&mut client, "compacted", tick).await.0, 0);
     }
     let left = fetch_all(&mut client, "compacted").await;
-    assert!(left.len() < all.len() / 2 + 1_000_000, "{}", left.len());
+    // Each of those files held a batch or more. The other files may not be compacted yet.
+    let removed = files.len() * 1_000_000;
+    assert!(left.len() <= all.len() - removed, "{}", left.len());
     assert!(read_on(slow).await == all);
     target.log_is_clean(&[]);
 }
