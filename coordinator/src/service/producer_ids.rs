@@ -30,10 +30,10 @@ const ROUNDS_MAX: usize = 64;
 pub enum BlockFileError {
     /// Not reached, full, or owned by a later instance of this broker by now. A replacement may
     /// have happened.
-    #[error("producer id file: {0}")]
+    #[error("failed to access the producer id file: {0}")]
     Unavailable(String),
     /// What the file says is not to be believed.
-    #[error("producer id file is damaged: {0}")]
+    #[error("the producer id file is corrupt: {0}")]
     Damaged(String),
 }
 
@@ -54,7 +54,7 @@ pub enum ProducerIdError {
     #[error(transparent)]
     File(#[from] BlockFileError),
     /// No block yet, within [`WAIT_MAX`] or behind too many other callers; retriable.
-    #[error("no producer id block is ready")]
+    #[error("no producer id block is available yet")]
     NotReady,
     /// The service has stopped; retriable elsewhere.
     #[error("the producer id service has stopped")]
@@ -176,7 +176,11 @@ impl Worker {
         while asked.recv().await.is_some() {
             let outcome = self.reserve().await;
             if let Err(error) = &outcome {
-                tracing::warn!(%error, broker = self.broker.0, "no producer id block");
+                tracing::warn!(
+                    %error,
+                    broker = self.broker.0,
+                    "failed to reserve a producer id block"
+                );
             }
             let (block, failed) = match outcome {
                 Ok(block) => (block, None),

@@ -7,48 +7,48 @@ pub enum GroupError {
     #[error("the group id is empty")]
     InvalidGroupId,
     /// The session timeout is outside of what the broker allows.
-    #[error("the session timeout is outside of the allowed range")]
+    #[error("the session timeout is outside the range that the broker allows")]
     InvalidSessionTimeout,
     /// No such member, or no such group.
-    #[error("unknown member")]
+    #[error("the member id is unknown to the group coordinator")]
     UnknownMemberId,
     /// The request is of an older or a future generation.
-    #[error("not the current generation")]
+    #[error("the generation id is not the group's current generation")]
     IllegalGeneration,
     /// No protocol that every member supports, or another protocol type.
-    #[error("no common protocol")]
+    #[error("the member's protocols are incompatible with those of the group")]
     InconsistentGroupProtocol,
     /// The group rebalances; the member must rejoin.
     #[error("the group is rebalancing")]
     RebalanceInProgress,
     /// Another process has taken this group instance id over (KIP-345).
-    #[error("another member has taken the group instance id over")]
+    #[error("another member has registered with the same group instance id")]
     FencedInstanceId,
     /// Join again with the member id of this answer (KIP-394).
-    #[error("join again with the given member id")]
+    #[error("the member must rejoin with the assigned member id")]
     MemberIdRequired,
     /// `group.max.size` is reached.
-    #[error("the group is full")]
+    #[error("the group has reached group.max.size")]
     GroupMaxSizeReached,
     /// The group has members.
-    #[error("the group has members")]
+    #[error("the group is not empty")]
     NonEmptyGroup,
     /// No such group.
-    #[error("no such group")]
+    #[error("the group does not exist")]
     GroupIdNotFound,
     /// A member is subscribed to the topic.
-    #[error("a member is subscribed to the topic")]
+    #[error("a member of the group is subscribed to the topic")]
     SubscribedToTopic,
     /// The group has more offsets and metadata than one file can take.
-    #[error("more offsets and metadata than a group can have")]
+    #[error("the group's offsets and metadata would exceed the size limit")]
     OffsetsTooLarge,
     /// This broker does not coordinate the group.
-    #[error("another broker coordinates the group")]
+    #[error("this broker is not the coordinator for the group")]
     NotCoordinator,
     /// The group's state is being loaded.
-    #[error("the group is being loaded")]
+    #[error("the coordinator is still loading the group")]
     CoordinatorLoading,
     /// The group cannot be served now.
-    #[error("the group cannot be served now")]
+    #[error("the group coordinator is not available")]
     CoordinatorNotAvailable,
 }

@@ -13,13 +13,15 @@ pub const BROKER_ID_MAX: i32 = 8190;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum IdBlockError {
     /// The broker's number is out of range.
-    #[error("broker id {0}: producer ids need 0 to {BROKER_ID_MAX}")]
+    #[error(
+        "cannot allocate producer ids: broker id {0} must be between 0 and {BROKER_ID_MAX}"
+    )]
     BrokerId(i32),
     /// The first local value is negative.
-    #[error("next block {0} is negative")]
+    #[error("the next producer id block starts at a negative value ({0})")]
     Negative(i64),
     /// Fewer than [`BLOCK_LEN`] local values are left.
-    #[error("next block {0}: the producer ids of this broker are used up")]
+    #[error("this broker has run out of producer ids (the next block would start at {0})")]
     Exhausted(i64),
 }
 

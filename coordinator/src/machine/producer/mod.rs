@@ -101,7 +101,7 @@ pub struct Duplicate {
     pub timestamp: i64,
 }
 
-/// How a batch of a client relates to the state of its producer (kafka-contract 1.2).
+/// How a batch of a client relates to the state of its producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     /// Give it offsets and queue it.
@@ -120,7 +120,7 @@ pub enum Verdict {
     InvalidRecord,
 }
 
-/// How a marker relates to the state of its producer (kafka-contract 3.5).
+/// How a marker relates to the state of its producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MarkerVerdict {
     /// Give it an offset and queue it.

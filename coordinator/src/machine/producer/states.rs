@@ -188,8 +188,7 @@ impl ProducerStates {
     }
 
     /// Whether the coordinator has to be asked before a transactional batch may be taken: it is in
-    /// no open transaction, is no repetition, and is not refused whatever the answer is
-    /// (kafka-contract 1.5).
+    /// no open transaction, is no repetition, and is not refused whatever the answer is.
     pub fn wants_verification(&self, batch: &BatchMeta) -> bool {
         if !batch.is_transactional || self.is_in_txn(batch) {
             return false;

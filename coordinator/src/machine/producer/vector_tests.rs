@@ -1,5 +1,4 @@
-//! The rows of kafka-contract 1.2 and the vectors of 7.1 and 7.3 that concern producer state,
-//! with literal expectations.
+//! Sequence, epoch and marker checks of producer state, with literal expectations.
 
 use store_adapter::ids::{ProducerEpoch, ProducerId, Sequence};
 

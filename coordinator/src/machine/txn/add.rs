@@ -1,5 +1,4 @@
-//! AddPartitionsToTxn, AddOffsetsToTxn and the verification of a first batch (kafka-contract 1.5,
-//! 3.2).
+//! AddPartitionsToTxn, AddOffsetsToTxn and the verification of a first batch.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

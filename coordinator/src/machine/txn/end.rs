@@ -1,4 +1,4 @@
-//! EndTxn (kafka-contract 3.2, 3.3), and the beginning of every abort.
+//! EndTxn, and the beginning of every abort.
 
 use store_adapter::ids::ProducerEpoch;
 

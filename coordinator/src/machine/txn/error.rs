@@ -4,41 +4,43 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum TxnError {
     /// The request contradicts itself, or asks for more than a transaction can have.
-    #[error("the request is not valid")]
+    #[error("the request is invalid")]
     InvalidRequest,
     /// The transaction would have more partitions or groups than one may have; its client can
     /// abort it and go on.
-    #[error("a transaction cannot have so many partitions or groups")]
+    #[error("the transaction would exceed the maximum number of partitions or groups")]
     TooLarge,
     /// The timeout is not positive, or above `transaction.max.timeout.ms`.
-    #[error("the transaction timeout is outside of the allowed range")]
+    #[error(
+        "the transaction timeout must be positive and at most transaction.max.timeout.ms"
+    )]
     InvalidTransactionTimeout,
     /// A transaction of this id is not finished; retriable.
-    #[error("another transaction of this transactional id is not finished yet")]
+    #[error("another transaction with this transactional id is still in progress")]
     ConcurrentTransactions,
     /// A newer session has taken the id over.
-    #[error("a newer session of the producer has begun")]
+    #[error("the producer was fenced by a newer producer with the same transactional id")]
     ProducerFenced,
     /// The same, as older versions of requests and other APIs call it.
-    #[error("the producer's epoch is not the current one")]
+    #[error("the producer epoch is not the current epoch")]
     InvalidProducerEpoch,
     /// The request does not fit the state of the transaction.
-    #[error("the request does not fit the state of the transaction")]
+    #[error("the request is not valid in the transaction's current state")]
     InvalidTxnState,
     /// The id is unknown, or has another producer id.
-    #[error("the transactional id has another producer id")]
+    #[error("the transactional id is unknown or is assigned a different producer id")]
     InvalidProducerIdMapping,
     /// What Kafka answers to a claim of another epoch when the epoch is exhausted.
-    #[error("the epoch is exhausted, and the request claims another one")]
+    #[error("the producer epoch is exhausted and the request specifies a different epoch")]
     UnknownServerError,
     /// The slot is being taken over; retriable.
-    #[error("the transactional id is being loaded")]
+    #[error("the transaction coordinator is still loading")]
     CoordinatorLoading,
     /// It can't be served now; retriable.
-    #[error("the transactional id cannot be served now")]
+    #[error("the transaction coordinator is not available")]
     CoordinatorNotAvailable,
     /// Another broker coordinates the id.
-    #[error("another broker coordinates the transactional id")]
+    #[error("this broker is not the coordinator for the transactional id")]
     NotCoordinator,
 }
 

@@ -1,4 +1,4 @@
-//! InitProducerId of a transactional id (kafka-contract 2).
+//! InitProducerId of a transactional id.
 
 use store_adapter::fault::{Fault, planted};
 use store_adapter::ids::{ProducerEpoch, ProducerId};
@@ -128,7 +128,7 @@ struct Raised {
     prev_pid: Option<ProducerId>,
 }
 
-/// The rules of epochs (kafka-contract 2.2). `None`: a producer id is needed.
+/// The rules of epochs. `None`: a producer id is needed.
 fn raise(entry: &TxnEntry, claim: Option<Session>, ctx: &Ctx) -> Result<Option<Raised>, TxnError> {
     let current = claim.is_none_or(|c| c.pid == entry.pid && c.epoch == entry.epoch);
     if entry.epoch.0 >= EPOCH_LAST {

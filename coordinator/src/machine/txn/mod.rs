@@ -215,7 +215,7 @@ fn is_next(entry: &TxnEntry, session: Session) -> bool {
     entry.next_pid == Some(session.pid) && session.epoch.0 == 0
 }
 
-/// The pid and epoch of a request, against the current ones (kafka-contract 3.2).
+/// The pid and epoch of a request, against the current ones.
 fn check_session(
     entry: &TxnEntry,
     pid: ProducerId,

@@ -1,4 +1,4 @@
-//! The vectors T01 to T67 of the contract that concern the coordinator, with literal codes.
+//! Request sequences for the transaction coordinator, with the expected Kafka error codes.
 
 use store_adapter::ids::BrokerId;
 

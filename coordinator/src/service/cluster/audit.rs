@@ -28,7 +28,7 @@ const SHARD_FILE_MAX: u64 = 64 << 20;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AuditError {
     /// No broker would start.
-    #[error("the broker does not start: {0}")]
+    #[error("the broker would fail to start: {0}")]
     Start(#[from] StartError),
     /// A file or a directory could not be read.
     #[error("{0}")]

@@ -127,7 +127,11 @@ impl Controller {
         self.settle_cluster().await;
         for name in self.unsettled.clone() {
             if let Err(error) = self.settle(&name, false).await {
-                tracing::debug!(%error, topic = name, "still not known");
+                tracing::debug!(
+                    %error,
+                    topic = name,
+                    "failed to determine the outcome of a topic change"
+                );
             }
         }
     }
@@ -163,7 +167,7 @@ impl Controller {
         self.may_change()?;
         topic_name::validate(&new.name)?;
         if self.unsettled.contains(&new.name) {
-            let why = "the outcome of an earlier change is not known yet".to_owned();
+            let why = "the outcome of an earlier change is still unknown".to_owned();
             return Err(TopicError::Unavailable(why));
         }
         check_new(&self.topics, &new.name, new.partitions)?;
@@ -173,7 +177,7 @@ impl Controller {
     /// Whoever writes the assignment changes topics too.
     fn may_change(&self) -> Result<(), TopicError> {
         if self.assigned {
-            let why = "another controller changes topics".to_owned();
+            let why = "topics are managed by another controller".to_owned();
             return Err(TopicError::Unavailable(why));
         }
         Ok(())
@@ -184,7 +188,7 @@ impl Controller {
         self.may_change()?;
         let topic = self.topics.by_id(id).ok_or(TopicError::UnknownId { id })?;
         if self.unsettled.contains(&*topic.name) {
-            let why = "the outcome of an earlier change is not known yet".to_owned();
+            let why = "the outcome of an earlier change is still unknown".to_owned();
             return Err(TopicError::Unavailable(why));
         }
         Ok(topic.clone())
@@ -276,7 +280,11 @@ impl Controller {
         self.dirty = true;
         if let Err(error) = self.files.bury(&name, id).await {
             // It is gone all the same; the body follows when the name is settled.
-            tracing::debug!(%error, topic = name, "no tombstone in its directory yet");
+            tracing::debug!(
+                %error,
+                topic = name,
+                "failed to mark the topic directory as deleted; will retry"
+            );
             self.unsettled.insert(name);
         }
         Ok(())

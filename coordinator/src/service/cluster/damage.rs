@@ -61,7 +61,7 @@ impl DamageLog {
             path = %damage.path,
             why = %damage.why,
             copy = damage.copy.as_deref().unwrap_or("none"),
-            "a file of the volume is damaged"
+            "found a corrupt file on the volume"
         );
         if known.is_some() || found.len() < KEPT_MAX {
             found.insert(damage.path.clone(), damage);
@@ -73,7 +73,9 @@ impl DamageLog {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum NoCopy {
     /// There are as many copies as are kept.
-    #[error("{dir} holds {KEPT_MAX} copies, and no more are kept: remove those of no use")]
+    #[error(
+        "{dir} has reached its limit of {KEPT_MAX} copies; delete those you do not need"
+    )]
     TooMany {
         /// The directory of the copies.
         dir: String,
@@ -126,7 +128,7 @@ impl Quarantine<'_> {
         };
         if let Err(error) = moved {
             if let Err(error) = remove_if_there(self.volume, &temporary).await {
-                tracing::debug!(%error, "the next copy removes what this one left");
+                tracing::debug!(%error, "failed to remove a temporary quarantine file");
             }
             return Err(error.into());
         }
@@ -245,7 +247,7 @@ mod tests {
         let refused = copied(&volume, 1, &path(KEPT_MAX)).await.unwrap_err();
         assert_eq!(
             refused.to_string(),
-            "__cluster/quarantine holds 1000 copies, and no more are kept: remove those of no use"
+            "__cluster/quarantine has reached its limit of 1000 copies; delete those you do not need"
         );
         // What has its copy needs no other.
         copied(&volume, 1, &path(0)).await.unwrap();

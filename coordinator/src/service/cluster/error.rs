@@ -13,8 +13,9 @@ pub enum StartError {
     /// The data directory belongs to a cluster, and the volume to none: most likely it is not
     /// mounted.
     #[error(
-        "this data directory belongs to cluster {remembered}, but the volume has no \
-         __cluster/cluster.json; is it mounted? It is not initialised again"
+        "this broker belongs to cluster {remembered}, but the volume has no \
+         __cluster/cluster.json; check that the volume is mounted. To start a new cluster instead, \
+         delete the file cluster-id in the index directory"
     )]
     VolumeMissing {
         /// The cluster that was remembered.
@@ -22,8 +23,9 @@ pub enum StartError {
     },
     /// The volume belongs to another cluster.
     #[error(
-        "this data directory belongs to cluster {remembered}, but the volume to {found}; \
-         the file cluster-id of the index directory remembers it"
+        "this broker belongs to cluster {remembered} according to the file cluster-id in the index \
+         directory, but the volume belongs to cluster {found}; check that the data directory and \
+         the index directory are the intended ones"
     )]
     OtherCluster {
         /// The cluster that was remembered.
@@ -33,23 +35,25 @@ pub enum StartError {
     },
     /// The volume has no cluster yet something is on it.
     #[error(
-        "the volume has no __cluster/cluster.json and is not empty: it holds {name:?}; \
-         a new cluster starts on an empty volume only"
+        "the volume has no __cluster/cluster.json and is not empty (it contains {name:?}); use an \
+         empty directory for a new cluster"
     )]
     NotEmpty {
         /// What was found first.
         name: String,
     },
     /// The volume was written by another version.
-    #[error("the volume has layout version {found}; this software knows version 1 only")]
+    #[error(
+        "the volume has layout version {found}, but this release supports only version 1"
+    )]
     UnsupportedVersion {
         /// The version.
         found: u32,
     },
     /// The same broker runs already.
     #[error(
-        "broker {} runs already on host {host} as process {pid}: end that process first, or give \
-         this one a directory of its own",
+        "broker {} is already running on host {host} as process {pid}; stop that process or use a \
+         different data directory",
         .broker.0
     )]
     RunsAlready {
@@ -62,8 +66,8 @@ pub enum StartError {
     },
     /// Another broker uses the volume, and this one was started alone.
     #[error(
-        "broker {} uses this volume on host {host} (process {pid}), but this broker was started \
-         alone: end that process first, or give this one a directory of its own",
+        "broker {} is using this volume on host {host} (process {pid}), but this broker was \
+         started as a single broker; stop that process or use a different data directory",
         .broker.0
     )]
     NotAlone {
@@ -75,17 +79,18 @@ pub enum StartError {
         pid: u32,
     },
     /// Another process of this broker started at the same time.
-    #[error("another process of this broker took over while this one was starting")]
+    #[error("another process with the same broker id took over during startup")]
     TakenOver,
     /// The cluster directory and the data directory are not one file system.
     #[error(
-        "a file can't be renamed from __cluster into the data directory: both must be one \
-         file system that renames atomically ({0})"
+        "failed to rename a file from __cluster into the data directory ({0}); both must be on the \
+         same file system, and it must support atomic renames"
     )]
     NoRename(VolumeError),
     /// A file that nothing can go on without is damaged.
     #[error(
-        "{path} is damaged: {why}. Restore it; what could be read of it is in __cluster/quarantine"
+        "{path} is corrupt: {why}. Restore it from a backup; any readable content was copied to \
+         __cluster/quarantine"
     )]
     Damaged {
         /// The file.
@@ -94,13 +99,13 @@ pub enum StartError {
         why: String,
     },
     /// The volume did not do it.
-    #[error("the volume can't be used: {0}")]
+    #[error("failed to access the volume: {0}")]
     Volume(#[from] VolumeError),
     /// The remembered cluster id can't be read or written.
-    #[error("the cluster id in the local data directory can't be used: {0}")]
+    #[error("failed to read or write the local cluster id file: {0}")]
     Identity(String),
     /// The process is shutting down.
-    #[error("stopped while starting")]
+    #[error("the broker was stopped during startup")]
     Stopped,
 }
 
@@ -121,10 +126,10 @@ pub enum NodeError {
     #[error("another broker process has taken over")]
     Fenced,
     /// Not led here, or no such partition.
-    #[error("not led by this broker")]
+    #[error("this broker is not the leader for the partition")]
     NotLeader,
     /// The file is damaged; others are not affected.
-    #[error("{path} is damaged: {why}")]
+    #[error("{path} is corrupt: {why}")]
     Damaged {
         /// The file.
         path: String,
@@ -135,7 +140,7 @@ pub enum NodeError {
     #[error("the volume is unavailable: {0}")]
     Unavailable(String),
     /// The node has stopped.
-    #[error("stopped")]
+    #[error("the broker has stopped")]
     Stopped,
 }
 
@@ -158,7 +163,7 @@ pub enum TopicError {
     #[error(transparent)]
     InvalidName(#[from] super::topic_name::NameError),
     /// A topic of that name exists.
-    #[error("topic {name:?} exists already")]
+    #[error("topic {name:?} already exists")]
     AlreadyExists {
         /// The name.
         name: String,
@@ -173,7 +178,7 @@ pub enum TopicError {
         existing: String,
     },
     /// The number of partitions is out of range.
-    #[error("{asked} partitions: a topic has 1 to {max}")]
+    #[error("the number of partitions must be between 1 and {max}, but is {asked}")]
     InvalidPartitions {
         /// What was asked for.
         asked: u32,
@@ -181,42 +186,42 @@ pub enum TopicError {
         max: u32,
     },
     /// The cluster has as many partitions as it takes.
-    #[error("the cluster can't take more than {max} partitions")]
+    #[error("the cluster would exceed its limit of {max} partitions")]
     TooManyPartitions {
         /// The most.
         max: usize,
     },
     /// A topic does not shrink, and stays what it is only when nobody asks.
-    #[error("the topic has {have} partitions already")]
+    #[error("the topic already has {have} partitions")]
     NotMorePartitions {
         /// How many it has.
         have: u32,
     },
     /// The configs are too large.
-    #[error("the configs of a topic can't take more than {max} bytes")]
+    #[error("the topic's configs exceed the limit of {max} bytes")]
     ConfigsTooLarge {
         /// The most.
         max: usize,
     },
     /// No topic has that id.
-    #[error("no topic has the id {id}")]
+    #[error("topic id {id} does not exist")]
     UnknownId {
         /// The id.
         id: Uuid,
     },
     /// The files of the topic of that name are damaged.
-    #[error("topic {name:?} exists, and a file in {} is damaged", layout::topic_dir(.name))]
+    #[error("topic {name:?} exists, but a file in {} is corrupt", layout::topic_dir(.name))]
     Damaged {
         /// The name.
         name: String,
     },
     /// Another broker is the controller.
-    #[error("another broker is the controller")]
+    #[error("this broker is not the controller")]
     NotController,
     /// The volume did not do it, or its outcome is not known; may be tried again.
-    #[error("the volume is unavailable: {0}")]
+    #[error("the topic operation could not be completed: {0}")]
     Unavailable(String),
     /// The node has stopped.
-    #[error("stopped")]
+    #[error("the broker has stopped")]
     Stopped,
 }

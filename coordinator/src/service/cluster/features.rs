@@ -82,7 +82,7 @@ impl Controller {
         change: impl FnOnce(&mut ClusterFile) + Send,
     ) -> Result<(), NodeError> {
         if self.cluster_unsettled {
-            let why = "the outcome of an earlier change is not known yet".to_owned();
+            let why = "the outcome of an earlier change is still unknown".to_owned();
             return Err(NodeError::Unavailable(why));
         }
         let mut next = self.cluster.clone();
@@ -114,7 +114,7 @@ impl Controller {
                 self.dirty = true;
             }
             Ok(None) => tracing::error!("cluster.json is missing"),
-            Err(error) => tracing::debug!(%error, "cluster.json still not known"),
+            Err(error) => tracing::debug!(%error, "failed to reread cluster.json"),
         }
     }
 }

@@ -254,7 +254,7 @@ impl ClusterNode {
             .await
             .is_none()
         {
-            tracing::debug!("damage is not reported any more: the node has stopped");
+            tracing::debug!("corruption not reported because the node has stopped");
         }
     }
 
@@ -400,7 +400,7 @@ async fn serve(ports: Ports, started: oneshot::Sender<Result<ClusterNode, StartE
         Ok(booted) => booted,
         Err(error) => {
             if started.send(Err(error)).is_err() {
-                tracing::debug!("nobody waits for this start any more");
+                tracing::debug!("startup result dropped; the caller is gone");
             }
             return;
         }

@@ -143,10 +143,10 @@ impl Node {
         match self.controller.follow().await {
             Ok(true) => self.show(),
             Ok(false) => {}
-            Err(error) => tracing::warn!(%error, "the assignment is not read"),
+            Err(error) => tracing::warn!(%error, "failed to read the cluster assignment"),
         }
         if let Err(error) = self.commit().await {
-            tracing::debug!(%error, "the assignment is still behind");
+            tracing::debug!(%error, "failed to update the cluster assignment");
             refused.get_or_insert(error);
         }
         self.show_refused(refused.as_ref());
@@ -157,7 +157,7 @@ impl Node {
     fn show_refused(&mut self, refused: Option<&OwnedError>) {
         let refused = refused.filter(|error| !is_full(error) && **error != OwnedError::Stale);
         if refused.is_none() && self.refusal.end() {
-            tracing::info!("the volume takes heartbeats and the assignment again");
+            tracing::info!("heartbeat and assignment writes to the volume have recovered");
         }
         let refused = refused.map(ToString::to_string);
         self.refused.send_if_modified(|held| {
@@ -318,20 +318,20 @@ impl Node {
                 });
                 if changed {
                     // Whoever ends the process for it says so as an error.
-                    tracing::warn!("another broker process has taken over; this one is fenced");
+                    tracing::warn!("another broker process has taken over; this process is fenced");
                 }
             }
             // A full disk is said once.
             error if is_full(error) => {
-                tracing::debug!(%error, "the volume did not take a heartbeat or assignment");
+                tracing::debug!(%error, "failed to write a heartbeat or assignment");
             }
             error if self.refusal.is_due(self.env.clock.monotonic()) => tracing::warn!(
                 %error,
-                "the volume takes no heartbeat or assignment: make the file system writable; \
-                 /readyz says when it is"
+                "failed to write a heartbeat or assignment to the volume; make the file system \
+                 writable, then check /readyz"
             ),
             error => {
-                tracing::debug!(%error, "the volume did not take a heartbeat or assignment");
+                tracing::debug!(%error, "failed to write a heartbeat or assignment");
             }
         }
     }
@@ -355,6 +355,6 @@ fn behind(error: &OwnedError) -> TopicError {
 
 fn answer<T>(reply: Reply<T>, outcome: T) {
     if reply.send(outcome).is_err() {
-        tracing::trace!("nobody waits for this answer any more");
+        tracing::trace!("response dropped; the caller is gone");
     }
 }

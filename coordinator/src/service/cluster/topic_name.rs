@@ -10,19 +10,23 @@ const NAME_LEN_MAX: usize = 249;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
     /// It is empty.
-    #[error("a topic name can't be empty")]
+    #[error("a topic name cannot be empty")]
     Empty,
     /// It is `.` or `..`.
-    #[error("a topic name can't be \".\" or \"..\"")]
+    #[error("a topic name cannot be \".\" or \"..\"")]
     Dots,
     /// It is too long.
-    #[error("a topic name has at most {NAME_LEN_MAX} characters, this one has {0}")]
+    #[error(
+        "a topic name must be at most {NAME_LEN_MAX} characters long, but this one has {0}"
+    )]
     TooLong(usize),
     /// It holds something else than ASCII letters, digits, `.`, `_` and `-`.
-    #[error("a topic name has only ASCII letters, digits, '.', '_' and '-'; {0:?} has others")]
+    #[error("topic name {0:?} may contain only ASCII letters, digits, '.', '_' and '-'")]
     IllegalCharacter(String),
     /// It is the name of an internal topic of Kafka's.
-    #[error("the name {0:?} is reserved for an internal topic, which does not exist here")]
+    #[error(
+        "topic name {0:?} is reserved for a Kafka internal topic, which Fencepost does not have"
+    )]
     Reserved(String),
 }
 

@@ -107,7 +107,7 @@ impl Keeper {
         if dropped > 0 {
             tracing::warn!(
                 dropped,
-                "more producers are fenced than are kept: the oldest go"
+                "too many fenced producers; dropped the oldest fences"
             );
         }
         self.keep(own, changed).await?;

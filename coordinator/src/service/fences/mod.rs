@@ -28,10 +28,10 @@ use crate::volume::format::{FENCES_MAX, FencesFile};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FenceFileError {
     /// What the own file says is not to be believed; it was reported and is left as it is.
-    #[error("the file of fences is damaged: {0}")]
+    #[error("the producer fence file is corrupt: {0}")]
     Damaged(String),
     /// Not reached, full, or owned by a later process by now. A replacement may have happened.
-    #[error("the file of fences: {0}")]
+    #[error("failed to access the producer fence file: {0}")]
     Unavailable(String),
 }
 
@@ -130,7 +130,7 @@ impl Fences {
         &self,
         ask: impl FnOnce(oneshot::Sender<Result<(), FenceFileError>>) -> Ask,
     ) -> Result<(), FenceFileError> {
-        let stopped = || FenceFileError::Unavailable("its task has stopped".to_owned());
+        let stopped = || FenceFileError::Unavailable("the background task has stopped".to_owned());
         let (reply, answer) = oneshot::channel();
         self.asks.send(ask(reply)).map_err(|_| stopped())?;
         answer.await.unwrap_or_else(|_| Err(stopped()))

@@ -202,7 +202,7 @@ impl CellState {
             },
         };
         if !heard {
-            tracing::trace!("nobody waits for this answer any more");
+            tracing::trace!("response dropped; the caller is gone");
         }
     }
 
@@ -216,7 +216,7 @@ fn unexpected(token: Token, of_another_kind: bool) -> bool {
     tracing::error!(
         token = token.0,
         of_another_kind,
-        "an answer without its request"
+        "group response has no matching pending request"
     );
     false
 }
@@ -224,16 +224,16 @@ fn unexpected(token: Token, of_another_kind: bool) -> bool {
 fn log(group: &str, fact: &Fact) {
     match fact {
         Fact::Rebalancing { generation, reason } => {
-            tracing::info!(group, generation, reason, "group rebalances");
+            tracing::info!(group, generation, reason, "group is rebalancing");
         }
         Fact::Generation {
             generation,
             members,
-        } => tracing::info!(group, generation, members, "group has a new generation"),
+        } => tracing::info!(group, generation, members, "group started a new generation"),
         Fact::Stable { generation } => tracing::info!(group, generation, "group is stable"),
         Fact::Empty { generation } => tracing::info!(group, generation, "group is empty"),
         Fact::Removed { member, reason } => {
-            tracing::info!(group, %member, reason, "member removed from its group");
+            tracing::info!(group, %member, reason, "member removed from group");
         }
         Fact::Replaced {
             instance_id,
@@ -243,6 +243,11 @@ fn log(group: &str, fact: &Fact) {
         Fact::Unassigned {
             generation,
             members,
-        } => tracing::debug!(group, generation, members, "members without an assignment"),
+        } => tracing::debug!(
+            group,
+            generation,
+            members,
+            "the leader provided no assignment for some members"
+        ),
     }
 }

@@ -117,7 +117,7 @@ impl Housekeeper {
         });
         for group in vacant {
             if self.groups.forget(&group) {
-                tracing::debug!(%group, "nothing is left of a group");
+                tracing::debug!(%group, "unloaded a group with no members or offsets");
             }
         }
     }
@@ -159,7 +159,7 @@ fn expire(state: &mut CellState, now_ms: i64, period_ms: i64) {
         _ => Retention::Changing,
     };
     match state.offsets.book.expire(now_ms, period_ms, group) {
-        Ok(Some(_)) => tracing::info!("offsets of a group expired"),
+        Ok(Some(_)) => tracing::info!("removed expired offsets of a group"),
         Ok(None) => {}
         Err(error) => log_unsettled(Some(error)),
     }
@@ -168,6 +168,6 @@ fn expire(state: &mut CellState, now_ms: i64, period_ms: i64) {
 /// What could not be done now is done by the next check.
 fn log_unsettled(error: Option<crate::machine::group::offsets::PrepareError>) {
     if let Some(error) = error {
-        tracing::debug!(%error, "offsets left for the next check");
+        tracing::debug!(%error, "offset cleanup deferred to the next check");
     }
 }

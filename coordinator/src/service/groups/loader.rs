@@ -70,7 +70,11 @@ impl Loader {
                     waiting.remove(&slot);
                     self.groups.lose(slot);
                 }
-                Err(error) => tracing::warn!(%error, slot, "a group slot is not taken over yet"),
+                Err(error) => tracing::warn!(
+                    %error,
+                    slot,
+                    "failed to take over a group slot; will retry"
+                ),
             }
         }
     }
@@ -83,7 +87,7 @@ impl Loader {
         let listed = match self.files.list().await {
             Ok(listed) => listed,
             Err(error) => {
-                tracing::warn!(%error, "the files of groups are not listed yet");
+                tracing::warn!(%error, "failed to list group offset files; will retry");
                 return;
             }
         };
@@ -140,7 +144,11 @@ impl Loader {
                     }
                     Err(error) => {
                         // A damaged one was reported. Groups beside it don't wait for it.
-                        tracing::warn!(%error, name, "a file does not tell its group yet");
+                        tracing::warn!(
+                            %error,
+                            name,
+                            "failed to read the group id from an offsets file"
+                        );
                         self.groups.shared.slots.set_untold(slot, name);
                         continue;
                     }
@@ -159,7 +167,7 @@ impl Loader {
             Ok(true) => self.queue.push(group.into()),
             Ok(false) => {}
             Err(error) => {
-                tracing::error!(%error, slot, "more groups than fit into memory");
+                tracing::error!(%error, slot, "failed to load a group: too many groups");
                 return false;
             }
         }
@@ -186,7 +194,11 @@ impl Loader {
                         self.groups.shared.slots.is_told(&name);
                         self.groups.lose(slot);
                     }
-                    Err(error) => tracing::debug!(%error, name, "it still does not tell its group"),
+                    Err(error) => tracing::debug!(
+                        %error,
+                        name,
+                        "still unable to read the group id from an offsets file"
+                    ),
                 }
             }
         }

@@ -26,7 +26,7 @@ impl Groups {
         cell.lock().offsets.lost();
         let dropped = self.drop_cell(group, GroupError::NotCoordinator, |_| Ok(()));
         if dropped.is_ok() {
-            tracing::debug!(group, "another process has this group");
+            tracing::debug!(group, "unloaded a group that another process owns");
         }
     }
 }

@@ -301,7 +301,7 @@ impl Groups {
         };
         let told = GroupError::CoordinatorNotAvailable;
         if self.drop_cell(group, told, missing).is_ok() {
-            tracing::debug!(group, "nothing is left of a group");
+            tracing::debug!(group, "unloaded a deleted or nonexistent group");
         }
     }
 

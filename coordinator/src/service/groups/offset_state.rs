@@ -175,7 +175,7 @@ impl OffsetState {
             Err(_) => waiting.tell(Err(GroupError::CoordinatorNotAvailable)),
         };
         if !heard {
-            tracing::trace!("nobody waits for this assignment any more");
+            tracing::trace!("SyncGroup response dropped; the caller is gone");
         }
     }
 
@@ -268,7 +268,7 @@ impl OffsetState {
             if let Some((_, waiting)) = self.waiting.pop_front()
                 && !waiting.tell(outcome)
             {
-                tracing::trace!("nobody waits for this change any more");
+                tracing::trace!("offset change result dropped; the caller is gone");
             }
         }
     }

@@ -184,7 +184,7 @@ impl Writer {
                 self.queue.put_off(group, self.env.clock.monotonic() + wait);
             }
             Done::Lost => {
-                tracing::error!(slot, "another process owns this group slot");
+                tracing::error!(slot, "another process has taken over this group slot");
                 self.groups.lose(slot);
             }
         }
@@ -208,7 +208,11 @@ impl Writer {
             }
             Err(GroupFileError::Stale) => Done::Lost,
             Err(error) => {
-                tracing::debug!(%error, group = %cell.id(), "offsets not read; trying again");
+                tracing::debug!(
+                    %error,
+                    group = %cell.id(),
+                    "failed to read group offsets; will retry"
+                );
                 cell.lock().offsets.not_read();
                 Done::Later
             }
@@ -223,7 +227,11 @@ impl Writer {
             return Done::Lost;
         }
         if let Err(error) = outcome {
-            tracing::debug!(%error, group = %cell.id(), "the file of a deleted group stays");
+            tracing::debug!(
+                %error,
+                group = %cell.id(),
+                "failed to remove the file of a deleted group"
+            );
         }
         cell.lock().offsets.removed();
         Done::Well
@@ -246,12 +254,16 @@ impl Writer {
             }
             Err(GroupFileError::Stale) => Done::Lost,
             Err(GroupFileError::MaybeApplied(error)) => {
-                tracing::warn!(error, group = %cell.id(), "offsets may not be written");
+                tracing::warn!(
+                    error,
+                    group = %cell.id(),
+                    "failed to write group offsets; the outcome is unknown"
+                );
                 state.offsets.maybe_written();
                 Done::Later
             }
             Err(error) => {
-                tracing::warn!(%error, group = %cell.id(), "offsets not written");
+                tracing::warn!(%error, group = %cell.id(), "failed to write group offsets");
                 state.offsets.not_written();
                 // Nothing is left of it, unless the file must be written anyway.
                 if state.offsets.book.is_settled() {

@@ -15,7 +15,10 @@ pub enum QueueFileError {
     #[error("another broker process owns the transaction slot")]
     Stale,
     /// The name is taken by an entry of another transaction, which was reported.
-    #[error("an entry of transaction {found:?} is in the way of that of {txn_seq:?}")]
+    #[error(
+        "cannot queue markers for transaction {txn_seq:?}: the entry belongs to transaction \
+         {found:?}"
+    )]
     Taken {
         /// The number of the one that is there.
         found: Option<u64>,
@@ -24,10 +27,10 @@ pub enum QueueFileError {
     },
     /// The broker has not carried out yet what it was asked for before. What it need not do any
     /// more was taken back; the rest is to be put when it has.
-    #[error("what the broker was asked for before comes first")]
+    #[error("the target broker has not yet processed the previous marker queue entry")]
     Waits,
     /// It failed, or may have happened.
-    #[error("marker queue: {0}")]
+    #[error("failed to access the marker queue: {0}")]
     Unavailable(String),
 }
 

@@ -138,7 +138,7 @@ impl MarkerQueues {
         T: Send + 'static,
         F: Future<Output = Result<T, QueueFileError>> + Send + 'static,
     {
-        let stopped = || QueueFileError::Unavailable("its task has stopped".to_owned());
+        let stopped = || QueueFileError::Unavailable("the background task has stopped".to_owned());
         let (reply, answer) = oneshot::channel();
         let work: Work = Box::new(move |files| {
             Box::pin(async move {

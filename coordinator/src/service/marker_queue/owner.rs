@@ -32,7 +32,7 @@ impl MarkerQueues {
         is_deleted: impl Fn(Uuid) -> bool,
     ) {
         if let Err(error) = self.try_settle(txns, id, own, is_deleted).await {
-            tracing::warn!(%id, %error, "what other brokers owe of it is not settled");
+            tracing::warn!(%id, %error, "failed to reconcile markers pending on other brokers");
         }
     }
 
@@ -102,9 +102,13 @@ impl MarkerQueues {
         owed: OwedFile,
     ) -> Result<(), QueueFileError> {
         match self.put(name, owed.file).await {
-            Ok(()) => tracing::info!(%id, to = name.to.0, "a queue entry is put again"),
+            Ok(()) => tracing::info!(%id, to = name.to.0, "rewrote a marker queue entry"),
             Err(QueueFileError::Waits) => {
-                tracing::debug!(%id, to = name.to.0, "a queue entry waits for the one before");
+                tracing::debug!(
+                    %id,
+                    to = name.to.0,
+                    "marker queue entry is waiting for the previous one"
+                );
             }
             Err(error) => return Err(error),
         }
@@ -121,7 +125,7 @@ impl MarkerQueues {
             let Some(file) = &stray.file else { continue };
             if txns.is_void(stray.name, file).await {
                 let (id, txn_seq) = (&file.transactional_id, file.txn_seq);
-                tracing::warn!(%id, txn_seq, to = to.0, "a queue file that nobody is owed");
+                tracing::warn!(%id, txn_seq, to = to.0, "removing an obsolete marker queue file");
                 self.remove(stray).await?;
             }
         }

@@ -172,7 +172,7 @@ impl Txns {
     async fn next_id(&self) -> Result<ProducerId, TxnError> {
         let id = self.shared.ports.ids.next_id().await;
         id.map_err(|error| {
-            tracing::warn!(%error, "no producer id for a transactional id");
+            tracing::warn!(%error, "failed to allocate a producer id for a transactional id");
             TxnError::CoordinatorLoading
         })
     }
@@ -192,7 +192,7 @@ impl Txns {
         let task = async move {
             let outcome = txns.follow(&slot, &id, durable, change).await;
             done.send(outcome)
-                .unwrap_or_else(|_| tracing::trace!("nobody waits for this transition any more"));
+                .unwrap_or_else(|_| tracing::trace!("result dropped; the caller is gone"));
             if finish {
                 // Also behind an error: it may be decided all the same, and then its records wait.
                 txns.finish_soon(&slot, &id, outcome.is_err()).await;
@@ -236,9 +236,17 @@ impl Txns {
             let next = clock.monotonic() + pause;
             match finished {
                 Err(error) if pause == FINISH_AGAIN => {
-                    tracing::warn!(%error, %id, "a transaction is decided and not finished yet");
+                    tracing::warn!(
+                        %error,
+                        %id,
+                        "failed to complete a prepared transaction; will retry"
+                    );
                 }
-                Err(error) => tracing::debug!(%error, %id, "still not finished"),
+                Err(error) => tracing::debug!(
+                    %error,
+                    %id,
+                    "still unable to complete the transaction"
+                ),
                 Ok(()) => {}
             }
             if !is_left || next > end {
@@ -260,7 +268,7 @@ impl Txns {
         }
         let published = self.shared.ports.fences.publish(fences).await;
         published.map_err(|error| {
-            tracing::warn!(%error, "fences are not published");
+            tracing::warn!(%error, "failed to publish producer fences");
             TxnError::CoordinatorNotAvailable
         })
     }

@@ -14,13 +14,13 @@ pub enum SlotFileError {
     #[error("another broker process owns the transaction slot")]
     Stale,
     /// The file can't be what was written. It was reported and is left as it is.
-    #[error("damaged: {0}")]
+    #[error("corrupt file: {0}")]
     Damaged(String),
     /// It did not happen; may be tried again.
     #[error("{0}")]
     NotApplied(String),
     /// It may have happened: read the file again.
-    #[error("the outcome is not known: {0}")]
+    #[error("the outcome of the write is unknown: {0}")]
     MaybeApplied(String),
 }
 

@@ -219,7 +219,11 @@ impl Txns {
         }
         let ready = self.shared.ports.fences.ready().await;
         ready.map_err(|error| {
-            tracing::warn!(%error, %id, "no session can be fenced");
+            tracing::warn!(
+                %error,
+                %id,
+                "cannot fence the previous producer: the fence file is unavailable"
+            );
             TxnError::CoordinatorNotAvailable
         })
     }

@@ -73,9 +73,9 @@ fn homeless(what: &OwedEntry) -> String {
     let mut partitions = what.partitions.iter();
     let first = partitions.find_map(|(topic, numbers)| Some((topic, numbers.first()?)));
     match (first, what.groups.first()) {
-        (Some((topic, number)), _) => format!("{topic}-{number} has no leader that is known"),
-        (None, Some(group)) => format!("group {group:?} has no coordinator that is known"),
-        (None, None) => "nobody is known to have a part of it".to_owned(),
+        (Some((topic, number)), _) => format!("partition {topic}-{number} has no known leader"),
+        (None, Some(group)) => format!("group {group:?} has no known coordinator"),
+        (None, None) => "part of the transaction has no known leader or coordinator".to_owned(),
     }
 }
 
@@ -135,7 +135,7 @@ impl Txns {
     pub async fn reconcile(&self, id: &str) -> Result<bool, TxnError> {
         let slot = self.slot(id)?;
         if let Err(error) = self.finish(slot, id, true).await {
-            tracing::warn!(%error, %id, "a transaction is decided and not finished yet");
+            tracing::warn!(%error, %id, "failed to complete a prepared transaction; will retry");
         }
         let state = slot.lock();
         state.check()?;
@@ -270,7 +270,10 @@ impl Txns {
         tokio::select! {
             biased;
             () = written => {}
-            () = late => tracing::warn!("finished transactions are finished again when it starts"),
+            () = late => tracing::warn!(
+                "timed out flushing transaction state; unsaved completions will be repeated at the \
+                 next startup"
+            ),
         }
     }
 

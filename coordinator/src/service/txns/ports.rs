@@ -111,7 +111,7 @@ impl GroupDecisions for Offsets {
                 match Self::decide(self, group, end) {
                     Ok(Some(pending)) => waiting.push((group, pending)),
                     Ok(None) => {
-                        let earlier = format!("group {group:?} has not decided the one before");
+                        let earlier = format!("group {group:?} has an earlier pending transaction");
                         outcome = outcome.and(Err(PortError(earlier)));
                     }
                     Err(error) => outcome = outcome.and(Err(undecided(group, error))),
@@ -127,5 +127,5 @@ impl GroupDecisions for Offsets {
 }
 
 fn undecided(group: &str, error: GroupError) -> PortError {
-    PortError(format!("the offsets of group {group:?}: {error}"))
+    PortError(format!("failed to commit or abort the pending offsets of group {group:?}: {error}"))
 }

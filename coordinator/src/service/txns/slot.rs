@@ -173,7 +173,7 @@ impl Slot {
 
     fn field(&self, id: &str, next: &TxnEntry) -> Result<Vec<u8>, TxnError> {
         self.ids.field(id, next).map_err(|error| {
-            tracing::error!(%error, "a decision contradicts itself and was not taken");
+            tracing::error!(%error, "rejected a transition to an inconsistent transaction state");
             TxnError::CoordinatorNotAvailable
         })
     }
@@ -292,7 +292,9 @@ impl Slot {
     ) -> Result<(), SlotFileError> {
         let here = |id: &str| fnv1a32(id.as_bytes()).checked_rem(slots) == Some(self.number);
         if let Some(id) = file.ids.keys().find(|id| !here(id)) {
-            return Err(SlotFileError::Damaged(format!("{id:?} is of another slot")));
+            return Err(SlotFileError::Damaged(format!(
+                "transactional id {id:?} belongs to another slot"
+            )));
         }
         let ids = Ids::of(file, now_ms);
         self.ids = ids.map_err(|error| SlotFileError::Damaged(error.0))?;
@@ -374,6 +376,6 @@ fn answer(waiter: Option<Waiter>, outcome: Result<(), TxnError>) {
     if let Some(waiter) = waiter
         && waiter.send(outcome).is_err()
     {
-        tracing::trace!("nobody waits for this transition any more");
+        tracing::trace!("transition result dropped; the caller is gone");
     }
 }

@@ -152,12 +152,16 @@ impl Writer {
             }
             Err(SlotFileError::Damaged(why)) => {
                 if state.phase != Phase::Damaged {
-                    tracing::warn!(slot = state.number, why, "a transaction slot is damaged");
+                    tracing::warn!(slot = state.number, why, "transaction slot is corrupt");
                 }
                 state.damaged();
             }
             Err(error) => {
-                tracing::warn!(%error, slot = state.number, "a transaction slot is not read yet");
+                tracing::warn!(
+                    %error,
+                    slot = state.number,
+                    "failed to load a transaction slot; will retry"
+                );
             }
         }
         false
@@ -180,20 +184,27 @@ impl Writer {
                 return true;
             }
             Err(SlotFileError::Stale) => {
-                tracing::error!(slot = state.number, "another process owns this slot");
+                tracing::error!(
+                    slot = state.number,
+                    "another process has taken over this transaction slot"
+                );
                 state.lost();
                 return true;
             }
             Err(SlotFileError::Damaged(why)) => {
-                tracing::warn!(slot = state.number, why, "a transaction slot is damaged");
+                tracing::warn!(slot = state.number, why, "transaction slot is corrupt");
                 state.damaged();
             }
             Err(SlotFileError::MaybeApplied(error)) => {
-                tracing::warn!(slot = state.number, error, "a slot may not be written");
+                tracing::warn!(
+                    slot = state.number,
+                    error,
+                    "failed to write a transaction slot; the outcome is unknown"
+                );
                 state.maybe_written();
             }
             Err(error @ SlotFileError::NotApplied(_)) => {
-                tracing::warn!(slot = state.number, %error, "a slot was not written");
+                tracing::warn!(slot = state.number, %error, "failed to write a transaction slot");
                 state.not_written();
             }
         }
@@ -206,11 +217,18 @@ fn checked(slot: &Mutex<Slot>, outcome: Result<(), SlotFileError>) {
     match outcome {
         Ok(()) => state.owned(),
         Err(SlotFileError::Stale) => {
-            tracing::error!(slot = state.number, "another process owns this slot");
+            tracing::error!(
+                slot = state.number,
+                "another process has taken over this transaction slot"
+            );
             state.lost();
         }
         Err(error) => {
-            tracing::warn!(slot = state.number, %error, "cannot read who owns a slot");
+            tracing::warn!(
+                slot = state.number,
+                %error,
+                "failed to read the owner of a transaction slot"
+            );
             state.not_checked();
         }
     }

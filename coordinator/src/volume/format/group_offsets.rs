@@ -135,13 +135,13 @@ impl GroupOffsetsFile {
                 extra: self.extra.clone(),
                 ..Self::default()
             };
-            return (*self != bare).then(|| "no offsets, and not a deleted group".to_owned());
+            return (*self != bare).then(|| "offsets is missing from a non-tombstone file".to_owned());
         };
         if self.deleted {
-            return Some("a deleted group with offsets".to_owned());
+            return Some("the group is marked as deleted but has offsets".to_owned());
         }
         if let Some(key) = offsets.keys().find(|key| split(key).is_none()) {
-            return Some(format!("{key:?} is not topic/partition"));
+            return Some(format!("key {key:?} is not in the form topic/partition"));
         }
         let beside = self.metadata.keys().chain(self.leader_epoch.keys());
         let beside = beside
@@ -149,12 +149,12 @@ impl GroupOffsetsFile {
             .chain(self.expire_ts.keys());
         let mut beside = beside.chain(self.offset_seq.keys());
         if let Some(key) = beside.find(|key| !offsets.contains_key(*key)) {
-            return Some(format!("something of {key:?}, but no offset"));
+            return Some(format!("{key:?} has commit metadata but no offset"));
         }
         let next = self.seq.unwrap_or(0);
         if let Some((key, seq)) = self.offset_seq.iter().find(|(_, seq)| **seq >= next) {
             return Some(format!(
-                "offset {key:?} has number {seq}, the next is {next}"
+                "offset {key:?} has sequence number {seq}, which must be less than seq ({next})"
             ));
         }
         self.staged_contradiction(next).or_else(|| {
@@ -170,12 +170,12 @@ impl GroupOffsetsFile {
             let id = txn.producer_id;
             if id < 0 || txn.producer_epoch < 0 {
                 return Some(format!(
-                    "staged: producer {id}, epoch {}",
+                    "staged offsets have a negative producer id or epoch (id {id}, epoch {})",
                     txn.producer_epoch
                 ));
             }
             if !seen.insert(id) {
-                return Some(format!("producer {id} has staged twice"));
+                return Some(format!("producer {id} is listed twice in the staged offsets"));
             }
             let number = TxnNumber {
                 epoch: ProducerEpoch(txn.producer_epoch),
@@ -183,14 +183,20 @@ impl GroupOffsetsFile {
             };
             let applied = self.applied(&id.to_string(), 0);
             if applied.is_some_and(|applied| applied.covers(number)) {
-                return Some(format!("producer {id}: staged, though decided"));
+                return Some(format!(
+                    "producer {id} has staged offsets for a transaction that has already ended"
+                ));
             }
             for (key, staged) in &txn.offsets {
                 if split(key).is_none() {
-                    return Some(format!("{key:?} is not topic/partition"));
+                    return Some(format!("staged key {key:?} is not in the form topic/partition"));
                 }
                 if staged.seq >= next {
-                    return Some(format!("staged {key:?} has number {}", staged.seq));
+                    return Some(format!(
+                        "staged offset {key:?} has sequence number {}, which must be less than \
+                         seq ({next})",
+                        staged.seq
+                    ));
                 }
             }
         }

@@ -32,7 +32,7 @@ impl Format for Manifest {
             Ok(())
         } else {
             Err(FormatError(format!(
-                "logStartOffset {} and highWatermark {} contradict",
+                "logStartOffset {} must be between 0 and highWatermark {}",
                 self.log_start_offset, self.high_watermark
             )))
         }

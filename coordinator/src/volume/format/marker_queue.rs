@@ -110,7 +110,7 @@ impl Format for MarkerQueueFile {
         let mut partitions = self.partitions.iter().flat_map(|topic| &topic.partitions);
         if self.producer_id < 0 || self.producer_epoch < 0 || partitions.any(|p| *p < 0) {
             return Err(FormatError(format!(
-                "producer {}, epoch {}, or a negative partition",
+                "the producer id ({}), the epoch ({}) or a partition number is negative",
                 self.producer_id, self.producer_epoch
             )));
         }

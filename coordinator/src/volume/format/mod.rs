@@ -100,7 +100,7 @@ mod broker_name {
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(input: D) -> Result<BrokerId, D::Error> {
         let name = String::deserialize(input)?;
         BrokerId::from_name(&name)
-            .ok_or_else(|| D::Error::custom(format!("{name:?} is not a broker's name")))
+            .ok_or_else(|| D::Error::custom(format!("{name:?} is not a valid broker name")))
     }
 }
 

@@ -178,7 +178,7 @@ impl Format for ProducerSnapshot {
             .collect();
         if open.iter().collect::<BTreeSet<_>>().len() != open.len() {
             return Err(FormatError(
-                "two transactions begin at one offset".to_owned(),
+                "two open transactions start at the same offset".to_owned(),
             ));
         }
         Ok(())
@@ -194,7 +194,7 @@ impl Format for TxnIndexSnapshot {
         for open in &self.open {
             if open.producer_id < 0 || !(0..end).contains(&open.first_offset) {
                 return Err(FormatError(format!(
-                    "open transaction {open:?} is not in the log"
+                    "open transaction {open:?} has a negative producer id or is outside the log"
                 )));
             }
         }
@@ -204,7 +204,7 @@ impl Format for TxnIndexSnapshot {
             let within = (0..txn.last_offset).contains(&txn.first_offset);
             if txn.producer_id < 0 || !ordered || !within {
                 return Err(FormatError(format!(
-                    "aborted transaction {txn:?} contradicts"
+                    "aborted transaction {txn:?} has an invalid producer id or offset range"
                 )));
             }
             before = txn.last_offset;
@@ -215,13 +215,13 @@ impl Format for TxnIndexSnapshot {
 
 fn check_head(version: u32, end: Option<i64>, last: Option<LastBatch>) -> Result<(), FormatError> {
     if version != SNAPSHOT_VERSION {
-        return Err(FormatError(format!("snapshot version {version}, not 1")));
+        return Err(FormatError(format!("unsupported snapshot version {version}; expected 1")));
     }
     match (end, last) {
-        (Some(end), _) if end < 0 => Err(FormatError(format!("log_end_offset {end}"))),
+        (Some(end), _) if end < 0 => Err(FormatError(format!("log_end_offset {end} is negative"))),
         (Some(end), Some(last)) if !(0..end).contains(&last.base_offset) => {
             Err(FormatError(format!(
-                "last batch at {} of a log that ends at {end}",
+                "the last batch at offset {} is outside the log, which ends at {end}",
                 last.base_offset
             )))
         }
@@ -231,16 +231,19 @@ fn check_head(version: u32, end: Option<i64>, last: Option<LastBatch>) -> Result
 
 fn check_entry(entry: &ProducerEntry, end: i64) -> Result<(), String> {
     if entry.producer_id < 0 || entry.epoch < 0 {
-        return Err(format!("epoch {}", entry.epoch));
+        return Err(format!("the producer id or the epoch ({}) is negative", entry.epoch));
     }
     if entry.recent.len() > WINDOW_LEN {
-        return Err(format!("{} batches in its window", entry.recent.len()));
+        return Err(format!(
+            "the deduplication window has too many batches ({})",
+            entry.recent.len()
+        ));
     }
     if let Some(first) = entry.current_txn_first_offset
         && !(0..end).contains(&first)
     {
         return Err(format!(
-            "its transaction begins at {first}, the log ends at {end}"
+            "the open transaction starts at offset {first}, outside the log, which ends at {end}"
         ));
     }
     let mut before = -1;
@@ -248,7 +251,7 @@ fn check_entry(entry: &ProducerEntry, end: i64) -> Result<(), String> {
         let last_offset = last_offset(batch);
         let ordered = before < batch.base_offset && batch.base_offset <= last_offset;
         if batch.first_seq < 0 || batch.last_seq < 0 || !ordered || last_offset >= end {
-            return Err(format!("batch {batch:?} contradicts"));
+            return Err(format!("batch {batch:?} has invalid sequence numbers or offsets"));
         }
         before = last_offset;
     }
@@ -391,7 +394,7 @@ pub fn restore(
             .map(|open| (open.first_offset, open.producer_id));
         if of_index.collect::<BTreeMap<_, _>>() != of_producers {
             return Err(FormatError(
-                "the snapshots differ in open transactions".to_owned(),
+                "the producer and transaction snapshots disagree on open transactions".to_owned(),
             ));
         }
     }

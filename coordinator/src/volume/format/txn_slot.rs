@@ -177,7 +177,7 @@ pub(super) mod state_name {
     ) -> Result<TxnState, D::Error> {
         let name = String::deserialize(input)?;
         TxnState::from_name(&name)
-            .ok_or_else(|| D::Error::custom(format!("{name:?} is no state of a transaction")))
+            .ok_or_else(|| D::Error::custom(format!("{name:?} is not a valid transaction state")))
     }
 }
 
@@ -187,7 +187,7 @@ impl Format for TxnSlotFile {
     fn check(&self) -> Result<(), FormatError> {
         for (id, entry) in &self.ids {
             if let Some(why) = entry.contradiction() {
-                return Err(FormatError(format!("{id:?}: {why}")));
+                return Err(FormatError(format!("transactional id {id:?}: {why}")));
             }
         }
         Ok(())
@@ -216,36 +216,45 @@ impl TxnEntryFile {
 
     fn contradiction(&self) -> Option<String> {
         if self.pid < 0 || self.epoch < 0 {
-            return Some(format!("producer {}, epoch {}", self.pid, self.epoch));
+            return Some(format!("producer id {} or epoch {} is negative", self.pid, self.epoch));
         }
         let negative = |list: &[TopicPartitionsEntry]| {
             let mut all = list.iter().flat_map(|topic| &topic.partitions);
             all.any(|partition| *partition < 0)
         };
         if negative(&self.partitions) {
-            return Some("a negative partition".to_owned());
+            return Some("a partition number is negative".to_owned());
         }
         let prepared = self.state.prepared().is_some();
         if !prepared && (self.next_pid.is_some() || self.record_epoch.is_some()) {
             return Some(format!(
-                "{}, with what only Prepare* has",
+                "state {} has fields that are valid only in PrepareCommit or PrepareAbort",
                 self.state.name()
             ));
         }
         let pids = self.next_pid.iter().chain(&self.prev_pid);
         if let Some(pid) = pids.copied().find(|pid| *pid < 0 || *pid == self.pid) {
-            return Some(format!("producer {pid} beside {}", self.pid));
+            return Some(format!(
+                "the next or previous producer id {pid} is negative or equals the current id {}",
+                self.pid
+            ));
         }
         let begun = prepared || self.state == TxnState::Ongoing;
         if begun && !self.owed.is_empty() && !planted(Fault::GateLeftOut) {
-            return Some(format!("{}, though one before is owed", self.state.name()));
+            return Some(format!(
+                "the state is {}, but an earlier transaction still has pending markers",
+                self.state.name()
+            ));
         }
         for owed in &self.owed {
             if owed.txn_seq > self.txn_seq || owed.marker_epoch < 0 || owed.entries.is_empty() {
-                return Some(format!("transaction {} can't be owed", owed.txn_seq));
+                return Some(format!(
+                    "the pending markers of transaction {} are invalid",
+                    owed.txn_seq
+                ));
             }
             if owed.entries.iter().any(|entry| negative(&entry.partitions)) {
-                return Some("a negative partition is owed".to_owned());
+                return Some("a pending marker has a negative partition number".to_owned());
             }
         }
         None

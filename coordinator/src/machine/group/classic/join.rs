@@ -146,7 +146,7 @@ impl ClassicGroup {
         let same = member.is_some_and(|member| member.matches(&join.protocols));
         let leads = self.leader.as_ref() == Some(&id);
         match self.state {
-            ClassicState::PreparingRebalance => self.rejoin(&id, join, "joins again", turn),
+            ClassicState::PreparingRebalance => self.rejoin(&id, join, "a member rejoined", turn),
             // It has not received the answer: this is the same one again.
             ClassicState::CompletingRebalance if same => Staged::Now(Ok(self.joined(&id, leads))),
             // The leader may know of a change that no metadata shows.

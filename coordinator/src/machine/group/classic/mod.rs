@@ -233,7 +233,7 @@ impl ClassicGroup {
     fn enter(&mut self, state: ClassicState, now: Now) {
         debug_assert!(
             state.can_follow(self.state),
-            "{state:?} after {:?}",
+            "invalid group state transition to {state:?} from {:?}",
             self.state
         );
         self.state = state;

@@ -109,7 +109,7 @@ impl ClassicGroup {
             self.remove(id.as_str(), turn);
             turn.fact(Fact::Removed {
                 member: id,
-                reason: "it did not join within the rebalance timeout".to_owned(),
+                reason: "no JoinGroup request within the rebalance timeout".to_owned(),
             });
         }
         if !self.members.is_empty() && !self.elect_joined_leader() {
@@ -201,10 +201,10 @@ impl ClassicGroup {
             self.remove(id.as_str(), turn);
             turn.fact(Fact::Removed {
                 member: id,
-                reason: "it did not sync within the rebalance timeout".to_owned(),
+                reason: "no SyncGroup request within the rebalance timeout".to_owned(),
             });
         }
-        self.prepare_rebalance("members did not sync".to_owned(), turn);
+        self.prepare_rebalance("members did not send SyncGroup in time".to_owned(), turn);
     }
 
     fn expire(&mut self, id: &MemberId, turn: &mut Turn<'_>) {

@@ -38,10 +38,10 @@ pub struct Change(pub u64);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum PrepareError {
     /// The outcome of an earlier write is not known yet; retriable.
-    #[error("the outcome of an earlier write is not known yet")]
+    #[error("the outcome of an earlier write is still unknown")]
     Unsettled,
     /// The group's file would become too long.
-    #[error("the group has more offsets and metadata than one file can take")]
+    #[error("the group's offsets and metadata would exceed the file size limit")]
     TooLarge,
 }
 
@@ -205,7 +205,7 @@ impl OffsetBook {
         apply(table);
         debug_assert!(
             table.bytes <= before + grows,
-            "it grew by more than {grows}"
+            "the offset table grew by more than {grows} bytes"
         );
         self.prepared.0 += 1;
         Ok(self.prepared)

@@ -69,16 +69,16 @@ pub enum StageError {
     #[error(transparent)]
     Prepare(#[from] PrepareError),
     /// The transaction has ended here.
-    #[error("the transaction has ended")]
+    #[error("the transaction has already ended")]
     Decided,
     /// A later session of the producer has staged.
-    #[error("a later epoch of the producer has staged offsets")]
+    #[error("a newer epoch of the producer has pending offsets in the group")]
     StaleEpoch,
     /// The producer's transaction before is not decided here yet; retriable.
-    #[error("an earlier transaction of the producer is not decided yet")]
+    #[error("the producer's previous transaction is still pending in the group")]
     EarlierOpen,
     /// A topic was deleted while the request waited: nothing is staged.
-    #[error("a topic was deleted meanwhile")]
+    #[error("a topic was deleted while the request was waiting")]
     TopicGone,
 }
 

@@ -32,7 +32,7 @@ impl VolumeBlockFile {
             return Err(OwnedError::Damaged {
                 path: path.to_string(),
                 why: format!(
-                    "nextBlock {} is beyond {next_block} already",
+                    "nextBlock {} is already greater than the new value {next_block}",
                     old.next_block
                 ),
             });

@@ -59,7 +59,10 @@ impl VolumeFenceFiles {
                 }
             })),
             Err(VolumeError::NotFound { .. }) => {}
-            Err(error) => tracing::warn!(%error, "the fences of others are not listed"),
+            Err(error) => tracing::warn!(
+                %error,
+                "failed to list other brokers' producer fence files"
+            ),
         }
         brokers.remove(&self.files.broker);
         brokers
@@ -71,7 +74,7 @@ impl VolumeFenceFiles {
             Ok(bytes) => bytes,
             Err(VolumeError::NotFound { .. }) => return,
             Err(error) => {
-                tracing::warn!(%error, "the fences of another broker are not read");
+                tracing::warn!(%error, "failed to read another broker's producer fence file");
                 return;
             }
         };
@@ -84,7 +87,10 @@ impl VolumeFenceFiles {
             Err(error) => {
                 let why = error.to_string();
                 let reported = self.files.damaged(&path, why, Some(bytes.clone())).await;
-                tracing::debug!(error = %reported, "its fences stay as they were");
+                tracing::debug!(
+                    error = %reported,
+                    "keeping the broker's last known producer fences"
+                );
                 before.map(|(_, file)| file).unwrap_or_default()
             }
         };

@@ -82,7 +82,7 @@ impl VolumeGroupFiles {
                 return Ok((layout::offsets_path(group, number), number));
             }
         }
-        let why = "every name that its file may have is condemned";
+        let why = "every possible name for the group's offsets file is marked for deletion";
         Err(GroupFileError::NotApplied(why.to_owned()))
     }
 
@@ -106,7 +106,7 @@ impl VolumeGroupFiles {
         };
         match &file.group {
             Some(inside) if inside != group => {
-                let why = format!("it is of the group {inside:?}");
+                let why = format!("the file belongs to group {inside:?}");
                 let damaged = self.files.damaged(&path, why, None).await;
                 Err(file_error(damaged))
             }
@@ -161,7 +161,7 @@ impl GroupFiles for VolumeGroupFiles {
             {
                 return Ok(Some(group));
             }
-            let why = "its name is not that of its group".to_owned();
+            let why = "the file name does not match the group id in the file".to_owned();
             Err(file_error(self.files.damaged(&path, why, None).await))
         })
     }

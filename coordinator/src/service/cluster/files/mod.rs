@@ -71,7 +71,7 @@ impl Files {
             Some(bytes) => match self.quarantine(path, bytes).await {
                 Ok(copy) => Some(copy.to_string()),
                 Err(error) => {
-                    tracing::warn!(%error, %path, "a damaged file could not be copied");
+                    tracing::warn!(%error, %path, "failed to copy a corrupt file to quarantine");
                     None
                 }
             },
@@ -90,7 +90,7 @@ impl Files {
             match self.volume.read(&path, STORE_JSON_MAX).await {
                 Ok(bytes) => Some(bytes).filter(|bytes| !bytes.is_empty()),
                 Err(error) => {
-                    tracing::warn!(%error, "a damaged file could not be copied");
+                    tracing::warn!(%error, "failed to copy a corrupt file to quarantine");
                     None
                 }
             }

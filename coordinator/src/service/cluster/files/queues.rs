@@ -69,7 +69,9 @@ impl VolumeQueueFiles {
             Ok(bytes) => bytes,
             Err(VolumeError::NotFound { .. }) => return Ok(Found::Nothing),
             Err(VolumeError::TooLarge { len, .. }) => {
-                self.files.damaged(path, format!("{len} bytes"), None).await;
+                self.files.damaged(path, format!(
+                    "the file is too large ({len} bytes)"
+                ), None).await;
                 return Ok(Found::Damaged);
             }
             Err(error) => return Err(error),
@@ -77,7 +79,7 @@ impl VolumeQueueFiles {
         let decoded = format::decode::<MarkerQueueFile>(&bytes);
         let why = match decoded {
             Ok(file) if file.producer_id == pid.0 => return Ok(Found::File(file)),
-            Ok(file) => format!("it is of producer {}", file.producer_id),
+            Ok(file) => format!("the file belongs to producer {}", file.producer_id),
             Err(error) => error.to_string(),
         };
         self.files.damaged(path, why, Some(bytes)).await;
@@ -153,7 +155,12 @@ impl VolumeQueueFiles {
         };
         if !file.is_same_decision(entry) {
             let (found, txn_seq) = (file.txn_seq, entry.txn_seq);
-            tracing::error!(%path, ?found, ?txn_seq, "an entry of another transaction is there");
+            tracing::error!(
+                %path,
+                ?found,
+                ?txn_seq,
+                "the marker queue entry belongs to another transaction"
+            );
             return Err(QueueFileError::Taken { found, txn_seq });
         }
         let (asked, wanted) = (file.asked(), entry.asked());
@@ -187,7 +194,7 @@ impl VolumeQueueFiles {
                 }),
                 Ok(Found::Nothing | Found::Damaged) => {}
                 // The others are not held up.
-                Err(error) => tracing::warn!(%path, %error, "a queue entry is not read"),
+                Err(error) => tracing::warn!(%path, %error, "failed to read a marker queue entry"),
             }
         }
         Ok(received)
@@ -249,7 +256,11 @@ impl VolumeQueueFiles {
             }
             Found::File(file) => {
                 let found = file.txn_seq;
-                tracing::error!(path = %done, ?found, "a done file of another transaction");
+                tracing::error!(
+                    path = %done,
+                    ?found,
+                    "removing a marker queue done file that belongs to another transaction"
+                );
                 self.files.remove_if_there(&done).await?;
             }
             Found::Damaged => self.files.remove_if_there(&done).await?,
@@ -282,7 +293,7 @@ impl VolumeQueueFiles {
                     Ok(Found::Damaged) => None,
                     Ok(Found::File(file)) => Some(file),
                     Err(error) => {
-                        tracing::warn!(%path, %error, "a queue entry is not read");
+                        tracing::warn!(%path, %error, "failed to read a marker queue entry");
                         continue;
                     }
                 };

@@ -158,7 +158,8 @@ impl TopicFiles {
         let file: TopicIdFile = match self.files.read(&self.claim, &path).await {
             Ok(Some(file)) => file,
             Ok(None) if known.is_assigned(name) => {
-                let why = "it is missing, though the topic is assigned".to_owned();
+                let why =
+                    "the file is missing, but the topic is in the cluster assignment".to_owned();
                 self.files.damaged(&path, why, None).await;
                 return Ok(Found::Damaged);
             }
@@ -177,8 +178,8 @@ impl TopicFiles {
         let twin = known.topics.by_id(file.topic_id);
         let twin = twin.filter(|twin| *twin.name != *name);
         let why = match (&file.name, twin) {
-            (Some(inside), _) if inside != name => format!("it is the file of topic {inside:?}"),
-            (_, Some(twin)) => format!("topic {:?} has the same id", twin.name),
+            (Some(inside), _) if inside != name => format!("the file belongs to topic {inside:?}"),
+            (_, Some(twin)) => format!("topic {:?} has the same topic id", twin.name),
             _ => return self.complete(name, file).await,
         };
         self.files.damaged(&path, why, None).await;
@@ -208,7 +209,10 @@ impl TopicFiles {
             None => self.count_partitions(name).await?,
         };
         if !(1..=TOPIC_PARTITIONS_MAX).contains(&partitions) {
-            let why = format!("{partitions} partitions: a topic has 1 to {TOPIC_PARTITIONS_MAX}");
+            let why = format!(
+                "the number of partitions must be between 1 and {TOPIC_PARTITIONS_MAX}, but is \
+                 {partitions}"
+            );
             let path = Place::TopicId(self.dir(name)).path();
             self.files.damaged(&path, why, None).await;
             return Ok(Found::Damaged);
@@ -284,7 +288,7 @@ impl TopicFiles {
     ) -> Result<(), OwnedError> {
         let path = Place::TopicId(self.dir(name)).path();
         let Some(mut file) = self.files.read::<TopicIdFile>(&self.claim, &path).await? else {
-            let why = "it is missing, though the topic is served".to_owned();
+            let why = "the file is missing, but the topic exists".to_owned();
             return Err(self.files.damaged(&path, why, None).await);
         };
         file.partitions = Some(u32::try_from(shards.len()).unwrap_or(u32::MAX));

@@ -59,14 +59,14 @@ impl VolumeSlotFiles {
             if let Some(id) = file.ids.keys().find(|id| !is_of(id, slot)) {
                 // Before it takes the place of what it could be repaired from.
                 let path = Place::TxnSlot(slot).path();
-                let why = format!("{id:?} is of another slot");
+                let why = format!("transactional id {id:?} belongs to another slot");
                 return Err(self.files.damaged(&path, why, None).await);
             }
             self.files.replace(&claim, &previous, file).await?;
         } else {
             let before: Option<TxnSlotFile> = self.files.read(&claim, &previous).await?;
             if before.is_some() {
-                let why = "it is missing, though it had a generation before".to_owned();
+                let why = "the file is missing, but a previous generation of it exists".to_owned();
                 let path = Place::TxnSlot(slot).path();
                 return Err(self.files.damaged(&path, why, None).await);
             }
