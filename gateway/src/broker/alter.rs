@@ -52,8 +52,8 @@ impl TopicDefaults {
 }
 
 /// What comes of configs of a broker that are stored and do not apply.
-pub(super) const BROKER_KEPT: &str = "a stored config of the broker is not in force: no record of \
-     any topic is deleted or compacted until it is altered";
+pub(super) const BROKER_KEPT: &str = "a stored broker config is invalid; retention and compaction \
+                                      are paused for all topics until the config is corrected";
 
 fn applied(config: &BrokerConfig, id: i32, configs: &BrokerConfigs) -> Applied {
     topic_config::applied_to_broker(&config.topic_defaults, &own(id, configs))

@@ -83,7 +83,10 @@ impl Broker {
         });
         if let Some(partition) = kept {
             let topic = partition.topic();
-            tracing::warn!(%topic, "the store does not compact: compacted topics keep everything");
+            tracing::warn!(
+                %topic,
+                "this store does not support compaction; compacted topics will not be compacted"
+            );
         }
         kept.is_some()
     }
@@ -123,13 +126,13 @@ impl Broker {
             Ok(Some(done)) => {
                 self.compactions.count(&done);
                 let upto = done.rewritten.upto;
-                tracing::debug!(topic = %partition.topic(), %log, upto, "a partition is compacted");
+                tracing::debug!(topic = %partition.topic(), %log, upto, "compacted partition");
             }
             // Its storage or its leadership is gone, which is said elsewhere, or it was trimmed.
             Ok(None)
             | Err(TrimError::NotLeader | TrimError::Storage(_) | TrimError::OffsetOutOfRange) => {}
             Err(error) => {
-                tracing::warn!(%log, %error, "compaction is tried again at the next look");
+                tracing::warn!(%log, %error, "compaction failed; retrying on the next pass");
             }
         }
     }

@@ -19,8 +19,8 @@ use crate::partition::validate::TopicRules;
 use crate::partition::{AppendError, Lane, Partition, Reopening};
 
 /// What comes of stored configs that do not apply.
-pub(super) const KEPT: &str = "a stored config of the topic is not in force: none of its records \
-                               is deleted or compacted until it is altered";
+pub(super) const KEPT: &str = "a stored topic config is invalid; retention and compaction are \
+                               paused for this topic until the config is corrected";
 
 /// Partitions that are opened at a time.
 const OPENING_MAX: usize = 1024;
@@ -242,7 +242,7 @@ impl Broker {
             partition.close(AppendError::NotLeader);
         }
         if let Err(error) = self.store.delete(id).await {
-            tracing::warn!(topic = %id, %error, "records of a deleted topic not deleted yet");
+            tracing::warn!(topic = %id, %error, "failed to remove a deleted topic's records");
         }
     }
 
@@ -313,7 +313,7 @@ impl Broker {
         });
         for id in gone {
             if let Err(error) = self.store.delete(id).await {
-                tracing::warn!(topic = %id, %error, "records of a deleted topic not deleted yet");
+                tracing::warn!(topic = %id, %error, "failed to remove a deleted topic's records");
             }
         }
     }
@@ -425,7 +425,7 @@ impl Broker {
         // Why a shard is closed is said once for all that is in it.
         if self.store.check_shard(shard).is_ok() {
             let (topic, partition) = (&**partition.topic(), partition.id().partition);
-            tracing::error!(topic, partition, %error, "partition not opened");
+            tracing::error!(topic, partition, %error, "failed to open partition");
         }
         self.repair.notify_one();
     }

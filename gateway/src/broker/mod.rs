@@ -209,12 +209,12 @@ impl Broker {
         let clock = || self.env.clock.monotonic();
         let left = stopping::most_first(changed, write, clock).await;
         if left > 0 {
-            let what = "the disk is slow: some partitions stop without a snapshot, and the next \
-                        start reads what they got since their last one";
+            let what = "the disk is too slow to snapshot every partition at shutdown; the next \
+                        startup will replay the remaining partitions from their previous snapshots";
             tracing::warn!(partitions = left, "{what}");
         }
         if let Err(error) = self.store.close().await {
-            tracing::error!(%error, "the store did not close cleanly");
+            tracing::error!(%error, "failed to close the store cleanly");
         }
     }
 

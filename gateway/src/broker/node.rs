@@ -235,7 +235,10 @@ impl SnapshotFiles for NodeSnapshots {
             let content = match self.0.read_partition(log).await {
                 Ok(content) => content,
                 Err(error) => {
-                    tracing::warn!(%log, %error, "snapshots not read: replaying the whole log");
+                    tracing::warn!(
+                        %log, %error,
+                        "failed to read snapshots; replaying the whole log"
+                    );
                     return None;
                 }
             };
@@ -246,7 +249,10 @@ impl SnapshotFiles for NodeSnapshots {
             match restore(producers, index, log.topic) {
                 Ok(restored) => restored,
                 Err(error) => {
-                    tracing::warn!(%log, %error, "snapshots contradict: replaying the whole log");
+                    tracing::warn!(
+                        %log, %error,
+                        "snapshots are inconsistent; replaying the whole log"
+                    );
                     None
                 }
             }

@@ -44,11 +44,11 @@ impl Broker {
         let here = self.id().0;
         match self.replicas().as_slice() {
             [] | [_] => {
-                format!("Each partition takes one replica, and only broker {here} is there for it.")
+                format!("Each partition must have exactly one replica, on broker {here}.")
             }
             [.., last] => format!(
-                "Each partition takes a replica on broker {here}, and others on the virtual \
-                 brokers up to {}, each once.",
+                "Each partition must have a replica on broker {here}. Any other replicas must be \
+                 on distinct virtual brokers with ids up to {}.",
                 last.0
             ),
         }

@@ -47,11 +47,11 @@ pub struct Condition {
 /// Logs what is to be known of a shard that was opened.
 pub fn report_opened(opened: &ShardInfo) {
     for (log, error) in &opened.damaged {
-        tracing::error!(%log, %error, "log is damaged and offline");
+        tracing::error!(%log, %error, "partition log is corrupt and offline");
     }
     if opened.dropped_tail_bytes > 0 {
         let (shard, bytes) = (opened.shard.0, opened.dropped_tail_bytes);
-        tracing::info!(shard, bytes, "dropped a torn tail");
+        tracing::info!(shard, bytes, "discarded an incomplete write at the end of the shard");
     }
 }
 
@@ -68,7 +68,7 @@ impl Broker {
         let why = first.refused.join("; ");
         let others = match refused.count() {
             0 => String::new(),
-            others => format!("; and of {others} other topics"),
+            others => format!("; other topics affected: {others}"),
         };
         Some(format!("{}: {why}; {KEPT}{others}", first.name))
     }
@@ -89,7 +89,7 @@ impl Broker {
             let missing = partition.missing();
             if missing > 0 {
                 condition.cut += 1;
-                let lacks = || format!("{missing} of {}-{number}", partition.topic());
+                let lacks = || format!("{}-{number} lost {missing} offsets", partition.topic());
                 condition.cut_example.get_or_insert_with(lacks);
             }
             if let Some(reason) = partition.unavailable() {
@@ -122,7 +122,7 @@ impl Broker {
                 failing = match broker.repair(&mut told).await {
                     Ok(()) => None,
                     Err(error) => {
-                        tracing::debug!(%error, "not opened again yet");
+                        tracing::debug!(%error, "failed to reopen storage; retrying");
                         let next = failing.map_or(RETRY_MIN, |last| last * 2);
                         Some(next.min(RETRY_MAX))
                     }
@@ -151,7 +151,7 @@ impl Broker {
                 match opened {
                     Ok(()) => {
                         let topic = &*topic.name;
-                        tracing::info!(topic, partition = number, "partition open again");
+                        tracing::info!(topic, partition = number, "reopened partition");
                     }
                     // No other one fares better.
                     Err(error @ StoreError::Full { .. }) => return Err(error),
@@ -173,7 +173,7 @@ impl Broker {
             }
             match self.store.open_shard(shard, owner).await {
                 Ok(opened) => {
-                    tracing::info!(shard = shard.0, "shard open again");
+                    tracing::info!(shard = shard.0, "reopened shard");
                     told.remove(&shard);
                     report_opened(&opened);
                 }
@@ -191,8 +191,8 @@ impl Broker {
 fn log_not_opened(shard: ShardId, error: &StoreError, due: impl FnOnce() -> bool) {
     // Of a full disk it is said once where it began.
     if !matches!(error, StoreError::Full { .. }) && due() {
-        tracing::warn!(shard = shard.0, %error, "shard not opened again yet; it is tried again");
+        tracing::warn!(shard = shard.0, %error, "failed to reopen shard; retrying");
     } else {
-        tracing::debug!(shard = shard.0, %error, "shard not opened again yet");
+        tracing::debug!(shard = shard.0, %error, "failed to reopen shard");
     }
 }

@@ -54,12 +54,18 @@ impl Broker {
                 .await
             {
                 Ok(Some(start)) => {
-                    tracing::debug!(topic = %partition.topic(), %log, start, "records are deleted");
+                    tracing::debug!(
+                        topic = %partition.topic(), %log, start,
+                        "retention deleted records"
+                    );
                 }
                 // Its storage or its leadership is gone, which is said elsewhere.
                 Ok(None) | Err(TrimError::NotLeader | TrimError::Storage(_)) => {}
                 Err(error) => {
-                    tracing::warn!(%log, %error, "retention is tried again at the next look");
+                    tracing::warn!(
+                        %log, %error,
+                        "failed to apply retention; retrying at the next check"
+                    );
                 }
             }
         }

@@ -54,12 +54,12 @@ fn one(
         .topic_by_name(topic)
         .and_then(|topic| topic.partition(asked.partition_index));
     if found.is_none() {
-        let why = "There is no such topic or partition.".to_owned();
+        let why = "The topic or partition does not exist.".to_owned();
         return Err((ResponseError::UnknownTopicOrPartition, why));
     }
     match asked.replicas.as_deref() {
         None => {
-            let why = "Nothing is under way that could be cancelled.".to_owned();
+            let why = "No partition reassignment is in progress.".to_owned();
             Err((ResponseError::NoReassignmentInProgress, why))
         }
         Some(ids) if broker.can_place(ids) => Ok(()),

@@ -92,7 +92,7 @@ fn check_assignments(
     if u32::try_from(assignments.len()) != Ok(more) {
         let given = assignments.len();
         return refuse(format!(
-            "{more} partitions are new, but {given} are assigned."
+            "Attempted to add {more} partition(s), but {given} assignment(s) were specified."
         ));
     }
     let known = assignments

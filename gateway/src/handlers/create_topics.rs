@@ -135,7 +135,7 @@ fn configs(asked: &CreatableTopic) -> Result<BTreeMap<String, String>, Refusal> 
         return Ok(configs);
     }
     let names = without.join(", ");
-    let message = format!("These configs have no value: {names}");
+    let message = format!("Null value not supported for topic configs: {names}");
     Err(Refusal::new(ResponseError::InvalidConfig, message))
 }
 
@@ -154,7 +154,7 @@ fn partitions(broker: &Broker, asked: &CreatableTopic) -> Result<u32, Refusal> {
     if asked.num_partitions != -1 || asked.replication_factor != -1 {
         return Err(Refusal::new(
             ResponseError::InvalidRequest,
-            "A manual assignment excludes a partition count and a replication factor.",
+            "With a manual assignment, the partition count and replication factor must be -1.",
         ));
     }
     let mut indices: Vec<i32> = asked
@@ -170,7 +170,7 @@ fn partitions(broker: &Broker, asked: &CreatableTopic) -> Result<u32, Refusal> {
     if !consecutive {
         return Err(Refusal::new(
             ResponseError::InvalidReplicaAssignment,
-            "Partitions must be numbered from 0 without a gap.",
+            "Partitions must be numbered consecutively, starting at 0.",
         ));
     }
     let known = asked

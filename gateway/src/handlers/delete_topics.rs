@@ -50,8 +50,8 @@ pub(crate) fn handle(
         let both = named_both_ways(&broker, &asked);
         for ((name, id), times) in asked {
             let result = match both.get(&(name.clone(), id)) {
-                _ if times > 1 => refused(name, id, "It is named more than once."),
-                Some(Both::Name(id)) => refused(name, *id, "It is named by its id, too."),
+                _ if times > 1 => refused(name, id, "Duplicate topic name or id."),
+                Some(Both::Name(id)) => refused(name, *id, "Topic specified by both name and id."),
                 // It is answered under its name.
                 Some(Both::Id) => continue,
                 None => one(&broker, name, id).await,

@@ -34,12 +34,12 @@ pub(crate) fn handle(
         CONTROLLERS => refuse(
             &mut response,
             ResponseError::MismatchedEndpointType,
-            "The request was sent to an endpoint of brokers, not of controllers.",
+            "The request was sent to a broker endpoint, but it asks for a controller endpoint.",
         ),
         _ => refuse(
             &mut response,
             ResponseError::UnsupportedEndpointType,
-            "There is no such type of endpoint.",
+            "Unsupported endpoint type.",
         ),
     }
     Staged::Now(ApiResponse::DescribeCluster(Box::new(response)))

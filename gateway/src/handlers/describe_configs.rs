@@ -236,7 +236,7 @@ fn dynamic(name: &str, values: Vec<(Name, String, Source)>) -> Described {
         name: name.to_owned().into(),
         config_type: config_type.unwrap_or(ConfigType::Password),
         documentation: find_dynamic(name)
-            .map_or("Without effect here.", |key| key.doc)
+            .map_or("Has no effect in Fencepost.", |key| key.doc)
             .into(),
         read_only: false,
         values,
@@ -260,7 +260,7 @@ fn of_kafka(broker: &Broker, key: &'static KafkaKey) -> Option<Described> {
     Some(Described {
         name: key.name.into(),
         config_type: key.config_type,
-        documentation: Cow::Owned(format!("Without effect here: {why}.")),
+        documentation: Cow::Owned(format!("Has no effect in Fencepost: {why}.")),
         read_only: is_read_only(key.name),
         values,
         bare_default: false,

@@ -54,7 +54,7 @@ fn partition(broker: &Broker, topic: &TopicName, index: i32) -> PartitionRespons
         Ok(producers) => result.active_producers = producers,
         Err(code) => {
             result.error_code = code.code();
-            let why = "The partition is not served here.";
+            let why = "The partition is not available on this broker.";
             result.error_message = Some(StrBytes::from_static_str(why));
         }
     }

@@ -51,10 +51,7 @@ fn outcome(
     index: i32,
 ) -> (ResponseError, &'static str) {
     if ![PREFERRED, UNCLEAN].contains(&kind) {
-        return (
-            ResponseError::InvalidRequest,
-            "There is no such kind of election.",
-        );
+        return (ResponseError::InvalidRequest, "Unknown election type.");
     }
     let found = broker
         .topic_by_name(topic)
@@ -62,11 +59,11 @@ fn outcome(
     match found {
         None => (
             ResponseError::UnknownTopicOrPartition,
-            "There is no such topic or partition.",
+            "The topic or partition does not exist.",
         ),
         Some(_) => (
             ResponseError::ElectionNotNeeded,
-            "The only replica leads as far as it can.",
+            "Leader election is not needed: the partition has only one replica.",
         ),
     }
 }

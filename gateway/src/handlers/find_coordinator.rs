@@ -67,7 +67,7 @@ fn find(broker: &Broker, context: &RequestContext, key_type: i8, key: &StrBytes)
     };
     let message = match code {
         ResponseError::InvalidRequest => "unknown coordinator key type",
-        _ => "no coordinator for this key is running",
+        _ => "no coordinator is available for this key",
     };
     coordinator.node_id = BrokerId(-1);
     coordinator.port = -1;

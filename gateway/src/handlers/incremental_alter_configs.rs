@@ -81,7 +81,7 @@ fn operation(entry: &AlterableConfig) -> Result<(String, ConfigOp), Refusal> {
         APPEND => ConfigOp::Append(value),
         SUBTRACT => ConfigOp::Subtract(value),
         other => {
-            let message = format!("{other} is no operation on configs.");
+            let message = format!("Unknown config operation {other}.");
             return Err(Refusal::new(ResponseError::InvalidRequest, message));
         }
     };

@@ -69,7 +69,7 @@ pub(crate) fn handle(
         for name in missing {
             if let Err(error) = broker.auto_create(&name).await {
                 // Each request for it comes here.
-                tracing::debug!(topic = name.as_str(), %error, "topic not created automatically");
+                tracing::debug!(topic = name.as_str(), %error, "failed to auto-create topic");
             }
         }
         in_turn(&broker, version, |broker| answer(broker, &asked)).await

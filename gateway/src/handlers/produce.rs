@@ -189,7 +189,7 @@ impl Unordered {
             let outcomes = ordering.await;
             drop(turn);
             if ordered.send(outcomes).is_err() {
-                tracing::trace!("nobody waits for these batches any more");
+                tracing::trace!("produce request was dropped before its response");
             }
         };
         drop(runtime.spawn("produce-verified", Box::pin(task)));
@@ -207,7 +207,7 @@ impl Unordered {
         places.into_iter().zip(verified).collect()
     }
 
-    /// The batches that may open a transaction on their partition (row 11).
+    /// The batches that may open a transaction on their partition.
     fn candidates(&self) -> (Vec<Place>, Vec<Candidate>) {
         let (mut places, mut candidates) = (Vec::new(), Vec::new());
         for (t, (topic, hosted)) in self.request.topic_data.iter().zip(&self.hosted).enumerate() {

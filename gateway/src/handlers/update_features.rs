@@ -76,20 +76,20 @@ fn refusal(update: &FeatureUpdateKey, features: &Features) -> Option<String> {
     let why = match features.table.iter().find(|row| *row.name == **name) {
         None => "This broker does not support the feature.".to_owned(),
         Some(_) if !(UPGRADE..=UNSAFE_DOWNGRADE).contains(&kind) => {
-            format!("{kind} is no kind of change.")
+            format!("Unknown upgrade type {kind}.")
         }
         Some(row) if level < row.min || level > row.max => {
-            format!("Levels {} to {} are supported.", row.min, row.max)
+            format!("Supported levels are {} to {}.", row.min, row.max)
         }
         Some(row) if level < row.finalized && kind == UPGRADE => {
-            format!("It is at level {}: this is no upgrade.", row.finalized)
+            format!("An upgrade cannot lower the level from {}.", row.finalized)
         }
         Some(row) if level > row.finalized && kind != UPGRADE => {
-            format!("It is at level {}: this is no downgrade.", row.finalized)
+            format!("A downgrade cannot raise the level from {}.", row.finalized)
         }
         Some(_) => return None,
     };
-    Some(format!("Invalid level {level} of feature {name}. {why}"))
+    Some(format!("Invalid level {level} for feature {name}. {why}"))
 }
 
 #[cfg(test)]

@@ -105,7 +105,7 @@ fn reason(error: BoxError) -> CloseReason {
     match error.downcast::<CloseReason>() {
         Ok(reason) => *reason,
         Err(error) => {
-            tracing::error!(%error, "a layer failed");
+            tracing::error!(%error, "internal error while processing a request");
             CloseReason::Internal
         }
     }

@@ -43,23 +43,23 @@ impl Compactions {
     }
 
     pub(super) fn register(&self, r: &mut Registry) {
-        let help = "Partitions that can't be compacted, or not all of them: damage, or no room";
+        let help = "Partitions that cannot be fully compacted due to corruption or lack of space";
         let uncleanable = self.uncleanable.clone();
         r.register("compaction_uncleanable_partitions", help, uncleanable);
-        let help = "How long compaction took for all partitions the last time";
+        let help = "Duration of the last compaction pass over all partitions";
         let last_look = self.last_look.clone();
         r.register_with_unit("compaction_last_look", help, Unit::Seconds, last_look);
-        let help = "Partitions that compaction went through";
+        let help = "Partition compactions completed";
         r.register("compactions", help, self.passes.clone());
         let rows = [
             (
                 "compaction_looked_at",
-                "Bytes of batches that compaction judged",
+                "Bytes of record batches examined by compaction",
                 &self.before,
             ),
             (
                 "compaction_kept",
-                "Bytes of what it left of them",
+                "Bytes of record batches kept by compaction",
                 &self.after,
             ),
         ];

@@ -24,9 +24,9 @@ use store_adapter::store::StoreError;
 use store_adapter::volume::SyncCounters;
 
 use crate::protocol::api::{ApiResponse, api_table};
+pub(crate) use crate::protocol::error_name::name as error_name;
 
 pub use compaction::{Compacted, Compactions};
-pub(crate) use errors::name as error_name;
 pub use history::HistoryCounters;
 
 type Label = (&'static str, &'static str);
@@ -86,14 +86,14 @@ impl ConditionGauges {
     fn new(r: &mut Registry) -> Self {
         let mut gauge = |name, help| gauge(r, name, help, None);
         Self {
-            partitions: gauge("partitions", "Partitions"),
+            partitions: gauge("partitions", "Partitions hosted by this broker"),
             partitions_offline: gauge(
                 "partitions_offline",
-                "Partitions that their storage does not serve",
+                "Partitions whose storage is unavailable or corrupt",
             ),
-            shards_offline: gauge("shards_offline", "Shards of the store that are not open"),
-            damaged_files: gauge("damaged_files", "Files that were found damaged"),
-            disk_full: gauge("disk_full", "1 while writes are refused for lack of space"),
+            shards_offline: gauge("shards_offline", "Store shards that are offline"),
+            damaged_files: gauge("damaged_files", "Files found to be corrupt"),
+            disk_full: gauge("disk_full", "1 while the disk is full, otherwise 0"),
         }
     }
 }
@@ -225,7 +225,7 @@ struct VolumeMetrics {
 impl VolumeMetrics {
     fn new(source: &Arc<SyncCounters>, r: &mut Registry) -> Self {
         let syncs = Family::default();
-        r.register("volume_syncs", "Syncs of the volume", syncs.clone());
+        r.register("volume_syncs", "Volume fsyncs, by kind", syncs.clone());
         let source = Arc::clone(source);
         Self { source, syncs }
     }
@@ -248,7 +248,7 @@ struct HistoryMetrics {
 impl HistoryMetrics {
     fn new(source: &Arc<HistoryCounters>, r: &mut Registry) -> Self {
         let lost = Family::default();
-        let help = "Transitions of transactional ids that the history does not have";
+        let help = "State transitions that were not recorded in the transaction history";
         r.register("txn_history_lost", help, lost.clone());
         let source = Arc::clone(source);
         Self { source, lost }
@@ -294,13 +294,13 @@ impl OffsetMetrics {
             writes: counter(
                 r,
                 "offset_writes",
-                "Files of groups replaced, by two syncs each",
+                "Successful writes of consumer group files",
                 None,
             ),
             failed: counter(
                 r,
                 "offset_writes_failed",
-                "Files of groups that were not replaced, or may not be",
+                "Writes of consumer group files that failed or have an unknown outcome",
                 None,
             ),
         }
@@ -315,13 +315,13 @@ impl OffsetMetrics {
 impl JournalMetrics {
     fn new(source: Option<&Arc<JournalCounters>>, r: &mut Registry) -> Option<Self> {
         let bytes = Some(Unit::Bytes);
-        let read = "Bytes read of journal files for readers, with what lies between batches";
-        let written = "Bytes written by commit rounds";
-        let failed = "Reads of journal files that failed";
+        let read = "Bytes read from journal files for readers, including gaps between batches";
+        let written = "Bytes written to the journal by group commits";
+        let failed = "Failed reads of journal files";
         Some(Self {
             source: Arc::clone(source?),
-            syncs: counter(r, "journal_syncs", "Syncs of journal files", None),
-            rounds: counter(r, "journal_commits", "Commit rounds", None),
+            syncs: counter(r, "journal_syncs", "Journal file fsyncs", None),
+            rounds: counter(r, "journal_commits", "Journal group commits", None),
             bytes: counter(r, "journal_written", written, bytes.clone()),
             read_bytes: counter(r, "journal_read", read, bytes),
             failed_reads: counter(r, "journal_reads_failed", failed, None),
@@ -343,15 +343,15 @@ impl Metrics {
         let mut registry = Registry::with_prefix("fencepost");
         let (apis, unknown_api) = register_apis(&mut registry);
         let errors = Family::<ErrorLabels, Counter>::default();
-        let help = "Error codes in answers by api";
+        let help = "Error codes returned in responses, by API and error name";
         registry.register("request_errors", help, errors.clone());
         register_info(&mut registry, sources);
         let classified = sources.produce_classified.family.clone();
-        registry.register("produce_classified", "Batches by class", classified);
+        registry.register("produce_classified", "Batches by check result", classified);
         let refusals = sources.store_refusals.family.clone();
         registry.register(
             "store_refusals",
-            "What the store refused, by cause",
+            "Store operations that failed, by cause",
             refusals,
         );
         let r = &mut registry;
@@ -361,33 +361,33 @@ impl Metrics {
             connections_rejected: counter(
                 r,
                 "connections_rejected",
-                "Connections refused by a limit",
+                "Connections rejected by a connection limit",
                 None,
             ),
             connections_aborted: counter(
                 r,
                 "connections_aborted",
-                "Connections closed without an answer to a request",
+                "Connections closed because of an invalid or failed request",
                 None,
             ),
-            bytes_in: counter(r, "received", "Bytes of frames received", Some(Unit::Bytes)),
-            bytes_out: counter(r, "sent", "Bytes written to clients", Some(Unit::Bytes)),
+            bytes_in: counter(r, "received", "Request bytes received", Some(Unit::Bytes)),
+            bytes_out: counter(r, "sent", "Response bytes sent", Some(Unit::Bytes)),
             bytes_from_files: counter(
                 r,
                 "sent_from_files",
-                "Bytes written to clients that the system took from journal files",
+                "Response bytes sent directly from journal files (zero-copy)",
                 Some(Unit::Bytes),
             ),
             inflight_bytes: gauge(
                 r,
                 "requests_in_memory",
-                "Bytes of requests that are not answered yet",
+                "Memory held by requests in flight",
                 Some(Unit::Bytes),
             ),
             answer_bytes: gauge(
                 r,
                 "responses_in_memory",
-                "Bytes of large answers that are not written yet",
+                "Memory held by large responses that are not yet sent",
                 Some(Unit::Bytes),
             ),
             condition: ConditionGauges::new(r),
@@ -413,7 +413,7 @@ impl Metrics {
         errors::for_each(response, &mut |code| {
             let labels = [
                 ("api", response.name().to_owned()),
-                ("error", errors::name(code)),
+                ("error", error_name(code)),
             ];
             self.errors.get_or_create(&labels).inc();
         });
@@ -443,10 +443,10 @@ fn register_apis(registry: &mut Registry) -> (Vec<Option<Arc<ApiMetrics>>>, Arc<
     let seconds = Family::<[Label; 1], Histogram>::new_with_constructor(|| {
         Histogram::new(exponential_buckets(0.0001, 2.0, 18))
     });
-    registry.register("requests", "Requests by api", requests.clone());
-    let help = "Requests that are not answered yet";
+    registry.register("requests", "Requests received, by API", requests.clone());
+    let help = "Requests awaiting a response, by API";
     registry.register("requests_inflight", help, inflight.clone());
-    let help = "Time from the last byte of a request to its answer";
+    let help = "Time from the last byte of a request to its response, by API";
     registry.register_with_unit("request", help, Unit::Seconds, seconds.clone());
     let handles = |name: &'static str| {
         let label = [("api", name)];
@@ -474,10 +474,10 @@ fn register_info(registry: &mut Registry, sources: &Sources) {
         registry.register(name, help, family);
     };
     let version = vec![("version", env!("CARGO_PKG_VERSION"))];
-    info("build_info", "Version of the process", version);
+    info("build_info", "Fencepost version", version);
     let policy = ("flush_policy", sources.durability);
     let labels = vec![policy, ("store", sources.store)];
-    info("durability_info", "What an acknowledgement means", labels);
+    info("durability_info", "Flush policy and store in use", labels);
 }
 
 fn counter(r: &mut Registry, name: &str, help: &str, unit: Option<Unit>) -> Counter {

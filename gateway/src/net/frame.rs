@@ -42,10 +42,10 @@ const SECOND: usize = 1 << 20;
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
     /// The length is negative or too small for a header.
-    #[error("frame length {0}")]
+    #[error("invalid request size {0}")]
     Length(i32),
     /// The length is over the limit.
-    #[error("frame of {len} bytes, at most {max} are allowed")]
+    #[error("request of {len} bytes exceeds the limit of {max} bytes")]
     TooLarge {
         /// Bytes that the frame claims.
         len: usize,
@@ -53,7 +53,7 @@ pub enum FrameError {
         max: usize,
     },
     /// The peer closed in the middle of a frame.
-    #[error("closed in the middle of a frame")]
+    #[error("the client disconnected in the middle of a request")]
     Truncated,
     /// The socket failed.
     #[error(transparent)]

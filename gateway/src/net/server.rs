@@ -234,7 +234,7 @@ async fn accept(shared: Arc<ServerShared>, socket: TcpListener, index: usize, st
             Err(error) => {
                 // Out of descriptors or memory: once per episode in the log, and no spinning.
                 if !failing {
-                    tracing::warn!(%error, "cannot accept connections");
+                    tracing::warn!(%error, "failed to accept a connection; retrying");
                 }
                 failing = true;
                 shared.env.clock.sleep(ACCEPT_PAUSE).await;
@@ -253,12 +253,12 @@ fn open(
     let metrics = &shared.connection.metrics;
     let Some(admitted) = shared.admit(peer.ip().to_canonical()) else {
         metrics.connections_rejected.inc();
-        tracing::debug!(%peer, "connection refused: too many");
+        tracing::debug!(%peer, "connection rejected: connection limit reached");
         return;
     };
     metrics.connections_opened.inc();
     if let Err(error) = tune(&stream, shared.limits.send_buffer) {
-        tracing::debug!(%peer, %error, "cannot tune a connection");
+        tracing::debug!(%peer, %error, "failed to set socket options");
     }
     let context = Arc::new(ConnectionContext {
         id: admitted.id,
@@ -324,14 +324,14 @@ async fn sweep(shared: Arc<ServerShared>) {
                 None => {}
                 Some(Eviction::Idle) => tracing::debug!(conn, "connection closed: idle"),
                 Some(Eviction::Stuck) => {
-                    tracing::info!(conn, "connection closed: answers are not read");
+                    tracing::info!(conn, "connection closed: client is not reading responses");
                 }
                 Some(Eviction::Hoarding) => {
-                    let why = "answers are not read, and others wait for their room";
+                    let why = "client is not reading responses and others need the memory";
                     tracing::info!(conn, "connection closed: {why}");
                 }
                 Some(Eviction::Dribbling) => {
-                    let why = "a frame stalled, and others wait for its room";
+                    let why = "request is arriving too slowly and others need the memory";
                     tracing::info!(conn, "connection closed: {why}");
                 }
             }

@@ -121,7 +121,7 @@ impl Partition {
         };
         let batch = batches
             .first()
-            .ok_or_else(|| corrupt("no batch".to_owned()))?;
+            .ok_or_else(|| corrupt("no batch found at this offset".to_owned()))?;
         let header = BatchHeader::read(&batch.bytes).map_err(|error| corrupt(error.to_string()))?;
         Ok((batch.base_offset, batch.last_offset, header.leader_epoch))
     }

@@ -6,7 +6,7 @@ use store_adapter::store::StoreError;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
     /// The sequence does not continue what the partition knows of the producer.
-    #[error("out of order sequence")]
+    #[error("out-of-order sequence number")]
     OutOfOrderSequence,
     /// The epoch is older than the partition's, or than a fence.
     #[error("stale producer epoch")]
@@ -15,37 +15,37 @@ pub enum AppendError {
     #[error("invalid transaction state")]
     InvalidTxnState,
     /// Producer fields that contradict each other.
-    #[error("producer id, epoch and flags contradict each other")]
+    #[error("inconsistent producer id, epoch and flags")]
     InvalidRecord,
     /// It would open a transaction, and nobody asked the coordinator: it is to be sent again.
-    #[error("the transaction is not verified")]
+    #[error("the transaction has not been verified with its coordinator")]
     Unverified,
     /// A later coordinator has ended a transaction of the producer.
-    #[error("the coordinator was replaced")]
+    #[error("the transaction coordinator was fenced by a newer one")]
     CoordinatorFenced,
     /// Another broker, or another instance of this one, leads the partition.
-    #[error("not the leader")]
+    #[error("this broker is not the partition's leader")]
     NotLeader,
     /// The partition is finding out what became of an earlier append.
-    #[error("settling an earlier append")]
+    #[error("the partition is recovering from a failed write")]
     Settling,
     /// It may have been appended.
-    #[error("the outcome is not known")]
+    #[error("the outcome of the write is unknown")]
     Uncertain,
     /// The answer did not come within the request's timeout; the batch may be appended.
-    #[error("timed out")]
+    #[error("the write timed out")]
     TimedOut,
     /// The batch is larger than the store takes.
-    #[error("too large for the store")]
+    #[error("the batch is too large for the store")]
     TooLarge,
     /// The disk is full; nothing was appended.
-    #[error("no space left")]
+    #[error("no space left on the disk")]
     Full,
     /// The partition's storage is damaged.
-    #[error("storage: {0}")]
+    #[error("storage error: {0}")]
     Storage(String),
     /// The partition's storage does not serve now; it is opened again in the background.
-    #[error("storage: {0}")]
+    #[error("storage error: {0}")]
     Offline(String),
 }
 
@@ -96,10 +96,10 @@ pub enum ReadError {
     #[error("unknown leader epoch")]
     UnknownLeaderEpoch,
     /// Another broker leads the partition.
-    #[error("not the leader")]
+    #[error("this broker is not the partition's leader")]
     NotLeader,
     /// The partition's storage does not serve.
-    #[error("storage: {0}")]
+    #[error("storage error: {0}")]
     Storage(String),
 }
 

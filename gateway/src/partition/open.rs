@@ -167,12 +167,15 @@ impl Partition {
     fn look_for_loss(&self, covered: i64, end: i64) {
         let log = self.id;
         if covered <= end {
-            tracing::warn!(%log, "snapshot does not belong to the log: replaying it all");
+            tracing::warn!(%log, "snapshot does not match the log; replaying the whole log");
             return;
         }
         let missing = covered - end;
         let (topic, partition) = (&self.topic, log.partition);
-        tracing::error!(%log, %topic, partition, end, missing, "acknowledged records are lost");
+        tracing::error!(
+            %log, %topic, partition, end, missing,
+            "acknowledged records are missing from the end of the log"
+        );
         self.state.lock().missing = missing;
     }
 
@@ -227,7 +230,10 @@ impl Partition {
                     self.deps.env.clock.sleep(SETTLE_RETRY).await;
                 }
                 Err(error) => {
-                    tracing::error!(log = %self.id, %error, "partition closed");
+                    tracing::error!(
+                        log = %self.id, %error,
+                        "failed to recover partition; taking it offline"
+                    );
                     self.close(AppendError::from(error));
                     self.deps.repair.notify_one();
                     return;
@@ -324,7 +330,7 @@ async fn each_batch(
 fn meta(id: LogId, batch: &StoredBatch) -> Result<BatchMeta, StoreError> {
     let header = BatchHeader::read(&batch.bytes).map_err(|error| StoreError::Corrupt {
         path: format!("log {id}"),
-        why: format!("the batch at offset {}: {error}", batch.base_offset),
+        why: format!("invalid batch at offset {}: {error}", batch.base_offset),
     })?;
     let marker = if header.is_control() {
         EndTxnMarker::read(&batch.bytes).map(|marker| MarkerInfo {

@@ -128,7 +128,7 @@ impl Partition {
             // The semaphore is never closed.
             let _turn = partition.deps.snapshot_pace.writing.acquire().await;
             if let Err(error) = partition.write_snapshot().await {
-                tracing::warn!(log = %partition.id, %error, "producer snapshot not written");
+                tracing::warn!(log = %partition.id, %error, "failed to write producer snapshot");
             }
         });
         drop(self.deps.env.runtime.spawn("snapshot", task));
@@ -152,7 +152,7 @@ impl Partition {
             return;
         }
         if let Err(error) = self.write_snapshot().await {
-            tracing::warn!(log = %self.id, %error, "producer snapshot not written");
+            tracing::warn!(log = %self.id, %error, "failed to write producer snapshot");
         }
     }
 }

@@ -14,13 +14,13 @@ pub enum TrimError {
     #[error("offset out of range")]
     OffsetOutOfRange,
     /// Another broker, or another instance of this one, leads the partition.
-    #[error("not the leader")]
+    #[error("this broker is not the partition's leader")]
     NotLeader,
     /// It did not happen, or may have; asking again finds out.
-    #[error("not known to be durable: {0}")]
+    #[error("the change may not have been persisted: {0}")]
     Unavailable(String),
     /// The partition's storage does not serve.
-    #[error("storage: {0}")]
+    #[error("storage error: {0}")]
     Storage(String),
 }
 

@@ -33,13 +33,13 @@ pub enum InvalidRecord {
     #[error("{0}")]
     Blob(BlobError),
     /// A client's batch starts at offset 0.
-    #[error("base offset {0}, must be 0")]
+    #[error("the batch's base offset must be 0, but is {0}")]
     BaseOffset(i64),
     /// A client cannot write control batches.
-    #[error("control batch from a client")]
+    #[error("clients cannot write control batches")]
     Control,
     /// The count is not positive, or is not the offset range.
-    #[error("record count {count} with last offset delta {last_offset_delta}")]
+    #[error("invalid record count {count} for last offset delta {last_offset_delta}")]
     Count {
         /// Count of the header.
         count: i32,
@@ -47,17 +47,17 @@ pub enum InvalidRecord {
         last_offset_delta: i32,
     },
     /// A compression codec that is not defined.
-    #[error("compression codec {0} is not defined")]
+    #[error("unknown compression codec {0}")]
     Codec(u8),
     /// Producer id, epoch, sequence and transactional bit contradict each other.
-    #[error("producer id, epoch, sequence and attributes contradict each other")]
+    #[error("inconsistent producer id, epoch, sequence and attributes")]
     ProducerFields,
     /// A compressed batch with records but without a byte of them.
-    #[error("compressed batch without records")]
+    #[error("compressed batch contains no records")]
     NoRecords,
     /// Compressed records that do not start as their codec requires.
     #[error(
-        "the records are not in the format of the batch's codec (lz4 needs independent blocks)"
+        "the records do not match the batch's compression codec (lz4 requires independent blocks)"
     )]
     Foreign,
     /// Compressed records that can't be unpacked.
@@ -67,7 +67,7 @@ pub enum InvalidRecord {
     #[error("{0}")]
     Record(RecordError),
     /// A record whose offset does not follow the one before it.
-    #[error("record {index}: offset delta {offset_delta}")]
+    #[error("record {index} has offset delta {offset_delta}, expected {index}")]
     OffsetDelta {
         /// Index of the record.
         index: i32,
@@ -89,7 +89,7 @@ pub struct RefusedRecord {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RecordRefusal {
     /// A topic that is compacted needs keys.
-    #[error("a record without key cannot go to a compacted topic")]
+    #[error("a compacted topic cannot accept a record without a key")]
     NullKey,
     /// Too far in the past or in the future.
     #[error("timestamp {0} is too far from the broker's time")]
@@ -106,7 +106,7 @@ pub enum ValidateError {
     #[error("invalid record: {0}")]
     InvalidRecord(InvalidRecord),
     /// Records without key for a compacted topic, and no other fault.
-    #[error("{} records are refused", .0.len())]
+    #[error("{} record(s) failed validation", .0.len())]
     InvalidRecords(Vec<RefusedRecord>),
     /// At least one timestamp is refused.
     #[error("invalid timestamp")]
@@ -115,13 +115,13 @@ pub enum ValidateError {
     #[error("corrupt batch: {0}")]
     Corrupt(CorruptBatch),
     /// Larger than `max.message.bytes`: bytes of the batch as sent, and what the topic allows.
-    #[error("batch of {0} bytes, max.message.bytes is {1}")]
+    #[error("batch of {0} bytes exceeds max.message.bytes ({1})")]
     TooLarge(usize, i64),
     /// Larger than `segment.bytes`: the same.
-    #[error("batch of {0} bytes, segment.bytes is {1}")]
+    #[error("batch of {0} bytes exceeds segment.bytes ({1})")]
     LargerThanSegment(usize, i64),
     /// A codec that this version of Produce does not have.
-    #[error("zstd needs Produce v7")]
+    #[error("zstd compression requires Produce v7 or later")]
     UnsupportedCompression,
 }
 

@@ -22,6 +22,7 @@ use store_adapter::runtime::BoxFuture;
 
 use crate::protocol::admitted::Admitted;
 use crate::protocol::answer_budget::AnswerRoom;
+use crate::protocol::error_name;
 use crate::protocol::turns::Turns;
 use crate::protocol::wire::fetch::FetchReply;
 use crate::protocol::wire::wide::Wide;
@@ -77,7 +78,7 @@ impl<R: Send + 'static> Staged<R> {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CloseReason {
     /// Kafka closes on a version it does not know, except for ApiVersions.
-    #[error("unsupported version {version} of api key {key}")]
+    #[error("unsupported version {version} of API key {key}")]
     UnsupportedVersion {
         /// Api key.
         key: i16,
@@ -85,16 +86,16 @@ pub enum CloseReason {
         version: i16,
     },
     /// An api key that is not offered.
-    #[error("unsupported api key {0}")]
+    #[error("unsupported API key {0}")]
     UnsupportedKey(i16),
     /// The frame guard or the decoder refused the bytes.
     #[error("malformed request: {0}")]
     Malformed(String),
     /// A partition failed in a Produce with acks=0, which has no other way to say so.
-    #[error("error in a request without acknowledgement: code {0}")]
+    #[error("Produce with acks=0 failed with {} ({})", error_name::name(*.0), .0)]
     UnacknowledgedError(i16),
     /// The connection ended while the request waited for those before it: it was not ordered.
-    #[error("the connection is over")]
+    #[error("the connection ended before the request was processed")]
     Over,
     /// A defect of ours; the panic text is in the log.
     #[error("internal error")]
@@ -171,142 +172,159 @@ macro_rules! api_list {
     ($apply:ident) => {
         $apply! {
             Produce, 0, 3..=13, 0, kp::ProduceRequest, kp::ProduceResponse,
-                "acks 0, 1 and all; 1 is answered like all. \
-v0-2 are advertised and refused, as Kafka does. The first batch of a transaction on a partition \
-waits for its coordinator, at most 100 ms.";
+                "Supports acks=0, 1 and all; acks=1 behaves like acks=all. v0-2 are advertised but \
+                 rejected, as in Kafka. A transaction's first batch on a partition waits up to 100 \
+                 ms for the coordinator.";
             Fetch, 1, 4..=18, 4, kp::FetchRequest, FetchReply,
-                "Sessions (KIP-227), long poll, whole batches only; \
-stored bytes are sent as they are.";
+                "Supports fetch sessions (KIP-227) and long polling. Returns only whole batches, \
+                 exactly as stored.";
             ListOffsets, 2, 1..=10, 1, kp::ListOffsetsRequest, kp::ListOffsetsResponse,
-                "v11 needs a newer schema than the decoder has; it only adds tiering.";
+                "v11 is not supported; it only adds tiered storage.";
             Metadata, 3, 0..=13, 0, kp::MetadataRequest, Wide<kp::MetadataResponse>,
-                "Topic ids; auto-creation.";
+                "Supports topic ids and automatic topic creation.";
             OffsetCommit, 8, 2..=9, 2, kp::OffsetCommitRequest, kp::OffsetCommitResponse,
-                "Answered when it is fsynced; commits of one group share writes.";
+                "Responds after the offsets are fsynced. Concurrent commits to one group share a \
+                 write. v10 is not supported.";
             OffsetFetch, 9, 1..=9, 1, kp::OffsetFetchRequest, Wide<kp::OffsetFetchResponse>,
-                "Several groups from v8; v10 needs a newer schema than the decoder has.";
+                "Accepts several groups from v8. v10 is not supported.";
             FindCoordinator, 10, 0..=6, 0,
                 kp::FindCoordinatorRequest, kp::FindCoordinatorResponse,
-                "Groups and transactional ids: the owner of their slot. Share groups: 15.";
+                "Finds group and transaction coordinators. Share groups get \
+                 COORDINATOR_NOT_AVAILABLE (15).";
             JoinGroup, 11, 0..=9, 0, kp::JoinGroupRequest, kp::JoinGroupResponse,
-                "Classic protocol: member ids first (KIP-394), static members (KIP-345), \
-skip_assignment (KIP-814).";
+                "Classic protocol, including required member ids (KIP-394), static membership \
+                 (KIP-345) and `skip_assignment` (KIP-814).";
             Heartbeat, 12, 0..=4, 0, kp::HeartbeatRequest, kp::HeartbeatResponse,
-                "Members keep their generation and assignment across a restart.";
+                "Members keep their generation and assignment across a broker restart.";
             LeaveGroup, 13, 0..=5, 0, kp::LeaveGroupRequest, kp::LeaveGroupResponse,
-                "Several members from v3, also by group instance id alone.";
+                "From v3, accepts several members, which may be identified by group instance id \
+                 alone.";
             SyncGroup, 14, 0..=5, 0, kp::SyncGroupRequest, kp::SyncGroupResponse,
-                "A request that a later one of the same member replaces is answered with 27; \
-Kafka never answers it. Answered when all that was accepted of the group before is durable; \
-15 where that fails, as in Kafka.";
+                "Responds once all earlier changes to the group are durable, or with \
+                 COORDINATOR_NOT_AVAILABLE (15) if the write fails, as in Kafka. A request \
+                 superseded by a later one from the same member gets REBALANCE_IN_PROGRESS (27); \
+                 Kafka never responds to it.";
             DescribeGroups, 15, 0..=6, 0, kp::DescribeGroupsRequest,
                 Wide<kp::DescribeGroupsResponse>,
-                "A group that is not there is Dead to v5 and 69 from v6.";
+                "An unknown group is reported as `Dead` up to v5 and gets GROUP_ID_NOT_FOUND (69) \
+                 from v6.";
             ListGroups, 16, 0..=5, 0, kp::ListGroupsRequest, Wide<kp::ListGroupsResponse>,
-                "By state from v4, by type from v5.";
+                "Filters by state from v4 and by type from v5.";
             ApiVersions, 18, 0..=4, 0, kp::ApiVersionsRequest, kp::ApiVersionsResponse,
-                "Unknown versions are answered with 35 in a v0 body (KIP-511).";
+                "An unknown version gets UNSUPPORTED_VERSION (35) in a v0 response (KIP-511).";
             CreateTopics, 19, 2..=7, 2, kp::CreateTopicsRequest, kp::CreateTopicsResponse,
-                "Any replication factor is accepted and reported honestly, or as \
-`virtual.replicas` says.";
+                "Accepts any replication factor. The topic reports one replica, or the number set \
+                 by `virtual.replicas`.";
             DeleteTopics, 20, 1..=6, 1, kp::DeleteTopicsRequest, kp::DeleteTopicsResponse,
-                "By name, and by id from v6.";
+                "Deletes by name, or by topic id from v6.";
             DeleteRecords, 21, 0..=2, 0, kp::DeleteRecordsRequest, kp::DeleteRecordsResponse,
-                "The log's start moves durably; space follows. Topics that are only compacted: 44.";
+                "Advances the log start offset durably; disk space is reclaimed later. A topic \
+                 with `cleanup.policy=compact` gets POLICY_VIOLATION (44).";
             InitProducerId, 22, 0..=5, 0,
                 kp::InitProducerIdRequest, kp::InitProducerIdResponse,
-                "An open transaction is aborted first, which is waited for up to 100 ms before the \
-answer is 51. Without a transactional id: a fresh id, epoch 0.";
+                "Aborts an open transaction first, and returns CONCURRENT_TRANSACTIONS (51) if \
+                 that takes more than 100 ms. Without a transactional id, returns a new producer \
+                 id with epoch 0.";
             OffsetForLeaderEpoch, 23, 2..=4, 2,
                 kp::OffsetForLeaderEpochRequest, kp::OffsetForLeaderEpochResponse,
-                "The log's batches are the history of epochs.";
+                "Epoch boundaries are read from the batches in the log.";
             AddPartitionsToTxn, 24, 0..=5, 0,
                 kp::AddPartitionsToTxnRequest, kp::AddPartitionsToTxnResponse,
-                "v4 and v5 are for brokers: accepted from the own host only, 31 otherwise.";
+                "v4 and v5 are broker-to-broker versions. Requests in these versions from another \
+                 host get CLUSTER_AUTHORIZATION_FAILED (31).";
             AddOffsetsToTxn, 25, 0..=4, 0,
                 kp::AddOffsetsToTxnRequest, kp::AddOffsetsToTxnResponse,
-                "The group is part of the transaction, durably.";
+                "Durably adds the group to the transaction.";
             EndTxn, 26, 0..=5, 0, kp::EndTxnRequest, kp::EndTxnResponse,
-                "Answered when every marker and decision is durable, here or queued; 15 after 2 s, \
-and it stays decided.";
+                "Responds once all markers and offset decisions are durable, either written or \
+                 queued for another broker. After 2 s it returns COORDINATOR_NOT_AVAILABLE (15), \
+                 but the commit or abort still takes effect.";
             WriteTxnMarkers, 27, 1..=1, 1,
                 kp::WriteTxnMarkersRequest, kp::WriteTxnMarkersResponse,
-                "From the broker's own host only, 31 otherwise; 51 while the coordinator, of \
-whichever broker, has decided and not finished, 6 while one is loading, 15 while one can't be \
-asked. v2 needs a newer schema than the decoder has.";
+                "Requests from another host get CLUSTER_AUTHORIZATION_FAILED (31). Returns \
+                 CONCURRENT_TRANSACTIONS (51) while a coordinator is still completing the \
+                 transaction, NOT_LEADER_OR_FOLLOWER (6) while a coordinator is loading, and \
+                 COORDINATOR_NOT_AVAILABLE (15) while one is unreachable. v2 is not supported.";
             TxnOffsetCommit, 28, 0..=5, 0,
                 kp::TxnOffsetCommitRequest, kp::TxnOffsetCommitResponse,
-                "Fsynced before it is answered; seen when the transaction commits.";
+                "Responds after the offsets are fsynced. They become visible when the transaction \
+                 commits.";
             DescribeAcls, 29, 1..=3, 1, kp::DescribeAclsRequest, kp::DescribeAclsResponse,
-                "SECURITY_DISABLED (54): there is no authorizer.";
+                "Returns SECURITY_DISABLED (54): there is no authorizer.";
             CreateAcls, 30, 1..=3, 1, kp::CreateAclsRequest, kp::CreateAclsResponse,
-                "SECURITY_DISABLED (54).";
+                "Returns SECURITY_DISABLED (54).";
             DeleteAcls, 31, 1..=3, 1, kp::DeleteAclsRequest, kp::DeleteAclsResponse,
-                "SECURITY_DISABLED (54).";
+                "Returns SECURITY_DISABLED (54).";
             DescribeConfigs, 32, 1..=4, 1,
                 kp::DescribeConfigsRequest, Wide<kp::DescribeConfigsResponse>,
-                "Topics and this broker, with every config that Kafka lists; \
-                 what has no effect says so. Groups, loggers and client metrics have none.";
+                "Describes topics and this broker, with every config that Kafka lists. A config's \
+                 documentation field says if it has no effect. Groups, loggers and client metrics \
+                 have no configs.";
             AlterConfigs, 33, 0..=2, 0, kp::AlterConfigsRequest, kp::AlterConfigsResponse,
-                "Topics and brokers; configs that are not named are as if they had not been set.";
+                "Alters topics and brokers. Overrides omitted from the request are removed.";
             DescribeLogDirs, 35, 1..=4, 1,
                 kp::DescribeLogDirsRequest, Wide<kp::DescribeLogDirsResponse>,
-                "The one directory, and the bytes of records in it. v5 needs a newer schema than \
-the decoder has; it only adds cordoning.";
+                "Reports one directory and the size of each partition. v5 is not supported; it \
+                 only adds cordoning.";
             CreatePartitions, 37, 0..=3, 0,
                 kp::CreatePartitionsRequest, kp::CreatePartitionsResponse,
-                "New partitions are served before the answer.";
+                "Responds once the new partitions are available.";
             DeleteGroups, 42, 0..=2, 0, kp::DeleteGroupsRequest, kp::DeleteGroupsResponse,
-                "A group with members is refused with 68.";
+                "A group with members gets NON_EMPTY_GROUP (68).";
             ElectLeaders, 43, 0..=2, 0, kp::ElectLeadersRequest, kp::ElectLeadersResponse,
-                "84: the one broker leads everything that it can.";
+                "Returns ELECTION_NOT_NEEDED (84): each partition has only one replica.";
             IncrementalAlterConfigs, 44, 0..=1, 0,
                 kp::IncrementalAlterConfigsRequest, kp::IncrementalAlterConfigsResponse,
-                "Topics, and of brokers the defaults of topics; in force before the answer.";
+                "Alters topic configs and the broker's topic defaults. Changes take effect before \
+                 the response.";
             AlterPartitionReassignments, 45, 0..=1, 0,
                 kp::AlterPartitionReassignmentsRequest, kp::AlterPartitionReassignmentsResponse,
-                "Every partition has one replica, this broker.";
+                "Moves no data: every partition has one replica, on this broker.";
             ListPartitionReassignments, 46, 0..=0, 0,
                 kp::ListPartitionReassignmentsRequest, kp::ListPartitionReassignmentsResponse,
-                "None is ever under way.";
+                "Returns an empty list.";
             OffsetDelete, 47, 0..=0, 0, kp::OffsetDeleteRequest, kp::OffsetDeleteResponse,
-                "Not of topics that a member is subscribed to: 86.";
+                "A topic that a member subscribes to gets GROUP_SUBSCRIBED_TO_TOPIC (86).";
             DescribeClientQuotas, 48, 0..=1, 0,
                 kp::DescribeClientQuotasRequest, kp::DescribeClientQuotasResponse,
-                "An empty list: there are no quotas.";
+                "Returns an empty list: there are no quotas.";
             DescribeUserScramCredentials, 50, 0..=0, 0,
                 kp::DescribeUserScramCredentialsRequest, kp::DescribeUserScramCredentialsResponse,
-                "An empty list; RESOURCE_NOT_FOUND (91) for a named user.";
+                "Returns an empty list, or RESOURCE_NOT_FOUND (91) for a named user.";
             DescribeQuorum, 55, 0..=2, 0, kp::DescribeQuorumRequest, kp::DescribeQuorumResponse,
-                "The controller is the only voter.";
+                "Reports the controller as the only voter.";
             UpdateFeatures, 57, 0..=2, 0,
                 kp::UpdateFeaturesRequest, kp::UpdateFeaturesResponse,
-                "`transaction.version`, 0 to 2, and `group.version`, 0; durable and in force \
-                 before the answer.";
+                "Supports `transaction.version` 0 to 2 and `group.version` 0. Changes are durable \
+                 and in effect before the response.";
             DescribeCluster, 60, 0..=2, 0,
                 kp::DescribeClusterRequest, kp::DescribeClusterResponse,
-                "One broker, which is its own controller.";
+                "Reports one broker, which is also the controller.";
             DescribeProducers, 61, 0..=0, 0,
                 kp::DescribeProducersRequest, Wide<kp::DescribeProducersResponse>,
-                "What partitions know of their producers.";
+                "Returns the producer state of each partition.";
             DescribeTransactions, 65, 0..=0, 0,
                 kp::DescribeTransactionsRequest, kp::DescribeTransactionsResponse,
-                "Groups as partitions of `__consumer_offsets`; what is owed is shown as prepared.";
+                "Groups appear as partitions of `__consumer_offsets`. A transaction with pending \
+                 markers is reported as `PrepareCommit` or `PrepareAbort`.";
             ListTransactions, 66, 0..=2, 0,
                 kp::ListTransactionsRequest, kp::ListTransactionsResponse,
-                "By state, producer id, from v1 duration, from v2 pattern (KIP-1152).";
+                "Filters by state and producer id, by duration from v1, and by pattern from v2 \
+                 (KIP-1152).";
             ConsumerGroupHeartbeat, 68, 0..=1, 0,
                 kp::ConsumerGroupHeartbeatRequest, kp::ConsumerGroupHeartbeatResponse,
-                "35: `group.version` is 0, which only has classic groups; clients say so.";
+                "Returns UNSUPPORTED_VERSION (35): `group.version` is 0, so only classic groups \
+                 are supported.";
             ConsumerGroupDescribe, 69, 0..=1, 0,
                 kp::ConsumerGroupDescribeRequest, kp::ConsumerGroupDescribeResponse,
-                "35 for each group: `group.version` is 0; clients ask DescribeGroups then.";
+                "Returns UNSUPPORTED_VERSION (35) for each group; clients then fall back to \
+                 DescribeGroups.";
             ListConfigResources, 74, 0..=1, 0,
                 kp::ListConfigResourcesRequest, Wide<kp::ListConfigResourcesResponse>,
-                "Topics, this broker and its loggers.";
+                "Lists topics, this broker and its loggers.";
             DescribeTopicPartitions, 75, 0..=0, 0,
                 kp::DescribeTopicPartitionsRequest, Wide<kp::DescribeTopicPartitionsResponse>,
-                "Pages of at most 2000 partitions.";
+                "Returns at most 2,000 partitions per page.";
         }
     };
 }

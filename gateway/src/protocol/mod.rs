@@ -5,6 +5,7 @@
 pub mod admitted;
 pub mod answer_budget;
 pub mod api;
+pub(crate) mod error_name;
 pub mod features;
 pub(crate) mod re2;
 pub mod request_budget;

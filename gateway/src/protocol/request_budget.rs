@@ -168,7 +168,7 @@ fn share<E>(
     permit: Result<OwnedSemaphorePermit, E>,
     whole: bool,
 ) -> io::Result<Share> {
-    let permit = permit.map_err(|_| io::Error::other("the budget is closed"))?;
+    let permit = permit.map_err(|_| io::Error::other("the request memory budget is closed"))?;
     Ok(Share::of(parts, permit, whole))
 }
 

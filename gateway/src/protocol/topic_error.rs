@@ -13,7 +13,7 @@ pub enum TopicError {
     #[error("This server does not host this topic-partition.")]
     Unknown,
     /// Too many partitions in one topic.
-    #[error("{asked} partitions; at most {max} are created at once")]
+    #[error("Invalid partition count {asked}: a topic must have 1 to {max} partitions.")]
     TooManyPartitions {
         /// Asked for.
         asked: u32,
@@ -39,6 +39,6 @@ pub enum TopicError {
     #[error("This is not the correct controller for this cluster.")]
     NotController,
     /// It did not happen, or may have; trying again finds out.
-    #[error("the volume did not take it: {0}")]
+    #[error("The change may not have been saved; retry the request. Cause: {0}")]
     Unavailable(String),
 }

@@ -67,13 +67,13 @@ pub struct Answered {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SessionError {
     /// 70.
-    #[error("no such fetch session")]
+    #[error("fetch session not found")]
     NotFound,
     /// 71.
-    #[error("wrong fetch session epoch")]
+    #[error("invalid fetch session epoch")]
     InvalidEpoch,
     /// 106.
-    #[error("the session names topics in the other way")]
+    #[error("a fetch session cannot switch between topic names and topic ids")]
     TopicIdMismatch,
 }
 

@@ -106,7 +106,7 @@ impl History {
     pub async fn read(&self, slot: u32, id: &str) -> Result<HistoryRead, String> {
         let (reply, answer) = oneshot::channel();
         let order = Order::Read(slot, id.into(), reply);
-        let stopped = || "the broker stops".to_owned();
+        let stopped = || "the broker is shutting down".to_owned();
         self.orders.send(order).await.map_err(|_| stopped())?;
         answer.await.unwrap_or_else(|_| Err(stopped()))
     }
@@ -174,7 +174,7 @@ impl Keeper {
                 Some(Order::Read(slot, id, reply)) => {
                     let read = self.read(slot, &id).await;
                     if reply.send(read.map_err(|error| error.to_string())).is_err() {
-                        tracing::trace!("nobody waits for this history any more");
+                        tracing::trace!("transaction history request was canceled");
                     }
                 }
                 Some(Order::Record(first)) => next = self.round(first, &mut queue).await,
@@ -192,7 +192,7 @@ impl Keeper {
             match HistoryLine::of(&id, &at).encode() {
                 Ok(line) => lines.entry(slot).or_default().push(line.into()),
                 Err(error) => {
-                    tracing::warn!(%error, %id, "a transition can't be written as a line");
+                    tracing::warn!(%error, %id, "failed to encode a transaction history entry");
                     self.counters.failed.fetch_add(1, Ordering::Relaxed);
                 }
             }
@@ -226,10 +226,10 @@ impl Keeper {
         self.paused = Some(self.env.clock.monotonic() + PAUSE);
         if let VolumeError::NoSpace { .. } = error {
             // A full disk is said once, by who watches it. The next write overwrites this one.
-            tracing::debug!(slot, %error, "transitions are not kept");
+            tracing::debug!(slot, %error, "failed to write transaction history; dropping entries");
             return;
         }
-        tracing::warn!(slot, %error, "transitions are not kept");
+        tracing::warn!(slot, %error, "failed to write transaction history; dropping entries");
         if let Some(open) = self.open.get_mut(&slot) {
             // The next write begins another file.
             open.len = FILE_BYTES_MAX;
@@ -268,7 +268,7 @@ impl Keeper {
         };
         self.open.insert(slot, Open { file, seq, len: 0 });
         if let Err(error) = self.prune(slot).await {
-            tracing::debug!(slot, %error, "old history is not removed yet");
+            tracing::debug!(slot, %error, "failed to remove old transaction history files");
         }
         Ok(())
     }
@@ -319,7 +319,7 @@ impl Keeper {
                 // Its owner has removed it since.
                 Err(error) if error.is_not_found() => {}
                 Err(error) => {
-                    tracing::debug!(%error, "a file of the history is not read");
+                    tracing::debug!(%error, "failed to read a transaction history file");
                     found.unreadable += 1;
                 }
             }

@@ -154,7 +154,7 @@ impl Holds {
         tokio::select! {
             biased;
             () = free => Ok(()),
-            () = late => Err(PortError("its markers are held by a fault".to_owned())),
+            () = late => Err(PortError("an injected fault is holding the markers".to_owned())),
         }
     }
 }

@@ -20,12 +20,12 @@ impl LocalMarkers {
     /// From now on markers go to this broker's partitions.
     pub fn bind(&self, broker: &Arc<Broker>) {
         let bound = self.broker.set(Arc::downgrade(broker));
-        debug_assert!(bound.is_ok(), "bound twice");
+        debug_assert!(bound.is_ok(), "the marker sink is already bound to a broker");
     }
 
     fn broker(&self) -> Result<Arc<Broker>, PortError> {
         let broker = self.broker.get().and_then(Weak::upgrade);
-        broker.ok_or_else(|| PortError("the broker is starting or stopping".to_owned()))
+        broker.ok_or_else(|| PortError("the broker is starting up or shutting down".to_owned()))
     }
 
     /// Writes a marker to partitions that this broker leads; durable in all of them when it
@@ -68,10 +68,13 @@ impl LocalMarkers {
                 let commit = marker.commit;
                 tracing::error!(
                     %topic, number, pid, epoch, commit, %error,
-                    "a partition refuses the end of a transaction; what is open there hangs"
+                    "partition rejected a transaction marker; a transaction still open there will \
+                     hang until it is aborted with `fencepost txn abort`"
                 );
             } else {
-                outcome = Err(PortError(format!("marker of {topic}-{number}: {error}")));
+                outcome = Err(PortError(format!(
+                    "failed to write marker to {topic}-{number}: {error}"
+                )));
             }
         }
         outcome
@@ -106,5 +109,5 @@ fn find(
         None => broker.topic_by_name(&StrBytes::from_string(topic.to_owned())),
     };
     let partition = hosted.and_then(|hosted| hosted.any_partition(index).cloned());
-    partition.ok_or_else(|| PortError(format!("{topic}-{index} is not served here")))
+    partition.ok_or_else(|| PortError(format!("this broker does not host {topic}-{index}")))
 }

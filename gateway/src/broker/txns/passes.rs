@@ -78,7 +78,7 @@ async fn reconciles(broker: Weak<Broker>, interval: Duration, queues: QueuePasse
         if !loading && now >= *next_sweep.get_or_insert(now + interval) {
             next_sweep = Some(now + interval);
             if let Err(error) = queues.queues.sweep(broker.txns()).await {
-                tracing::warn!(%error, "marker queues are not swept");
+                tracing::warn!(%error, "failed to clean up marker queues");
             }
         }
         let left = !broker.txns().unfinished().is_empty();
@@ -147,10 +147,12 @@ async fn reap(broker: Arc<Broker>, busy: Busy) {
     let overdue = broker.txns().overdue(broker.env().clock.wall_ms());
     each(&broker, &busy, overdue, |txns, id| async move {
         match txns.reap(&id).await {
-            Ok(true) => tracing::info!(%id, "a transaction has timed out and is aborted"),
+            Ok(true) => tracing::info!(%id, "aborted a timed-out transaction"),
             // Its client has ended it.
             Ok(false) => {}
-            Err(error) => tracing::warn!(%id, %error, "a timed-out transaction is not aborted yet"),
+            Err(error) => {
+                tracing::warn!(%id, %error, "failed to abort a timed-out transaction; retrying");
+            }
         }
     })
     .await;
@@ -161,7 +163,7 @@ async fn reconcile(broker: &Arc<Broker>, busy: &Busy) {
     let txns = broker.txns();
     each(broker, busy, txns.unfinished(), |txns, id| async move {
         if let Err(error) = txns.reconcile(&id).await {
-            tracing::debug!(%id, %error, "a decided transaction is not finished yet");
+            tracing::debug!(%id, %error, "failed to complete a prepared transaction; retrying");
         }
     })
     .await;
@@ -173,7 +175,7 @@ async fn expire(broker: Arc<Broker>, busy: Busy) {
     let expired = broker.txns().expired(broker.env().clock.wall_ms());
     each(&broker, &busy, expired, |txns, id| async move {
         if let Err(error) = txns.expire(&id).await {
-            tracing::debug!(%id, %error, "an expired transactional id is kept for now");
+            tracing::debug!(%id, %error, "failed to remove an expired transactional id; retrying");
         }
     })
     .await;
@@ -183,7 +185,7 @@ async fn expire(broker: Arc<Broker>, busy: Busy) {
 async fn fences(broker: Arc<Broker>) {
     let uses = Arc::new(broker.txns().clone());
     if let Err(error) = broker.fences().poll(uses).await {
-        tracing::warn!(%error, "the fences of this broker are not up to date");
+        tracing::warn!(%error, "failed to refresh the list of fenced producers");
     }
 }
 
@@ -209,7 +211,7 @@ async fn receive(broker: Arc<Broker>, queues: QueuePasses) {
                 drop(spawn(&broker, "txn-received", work));
             }
         }
-        Err(error) => tracing::warn!(%error, "the markers that other brokers queued are not read"),
+        Err(error) => tracing::warn!(%error, "failed to read markers queued by other brokers"),
     }
 }
 

@@ -73,11 +73,21 @@ impl QueuePasses {
             match self.carry_out(&one).await {
                 Ok(true) => {
                     if let Err(error) = self.queues.done(&one).await {
-                        tracing::warn!(pid, txn_seq, %error, "queued markers are not confirmed");
+                        tracing::warn!(
+                            pid, txn_seq, %error,
+                            "failed to acknowledge queued markers"
+                        );
                     }
                 }
-                Ok(false) => tracing::debug!(pid, txn_seq, "queued markers are not all for here"),
-                Err(error) => tracing::warn!(pid, txn_seq, %error, "queued markers wait"),
+                Ok(false) => {
+                    tracing::debug!(pid, txn_seq, "some queued markers belong to other brokers");
+                }
+                Err(error) => {
+                    tracing::warn!(
+                        pid, txn_seq, %error,
+                        "failed to write queued markers; retrying"
+                    );
+                }
             }
         }
         self.busy.lock().remove(&pid);

@@ -5,7 +5,7 @@ use kafka_protocol::error::ResponseError;
 
 use crate::broker::txns::Unverified;
 
-/// The code of a batch that is not verified (kafka-contract 1.5).
+/// The code of a batch that is not verified.
 pub(crate) fn unverified(why: Unverified, version: i16) -> ResponseError {
     // From v12 on clients know that a transaction before may still be under way.
     let busy = if version >= 12 {

@@ -31,7 +31,7 @@ impl BatchesOf {
     }
 }
 
-/// Refusals that concern every partition of the request (rows 2, 6 and 10); otherwise whose batches
+/// Refusals that concern every partition of the request; otherwise whose batches
 /// it has.
 pub(super) fn judge(request: &ProduceRequest) -> Result<BatchesOf, ResponseError> {
     let mut transactional = None;

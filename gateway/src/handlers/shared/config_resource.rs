@@ -65,7 +65,7 @@ pub(crate) fn find(broker: &Broker, kind: i8, name: &str) -> Result<Resource, Re
             ))),
         },
         other => Err(invalid(format!(
-            "Configs of resource type {other} are not served"
+            "Configs of resource type {other} are not supported"
         ))),
     }
 }
@@ -147,7 +147,8 @@ async fn alter_topic(
     if name.is_empty() {
         return Err(Refusal::new(
             ResponseError::InvalidRequest,
-            "There are no configs of all topics; the broker's settings are their defaults.",
+            "The topic name must not be empty. To change topic defaults, alter the broker's \
+             configs.",
         ));
     }
     if !broker.valid_topic_name(name) {
@@ -192,7 +193,7 @@ pub(crate) fn repeated<'a>(
 pub(crate) fn once_only() -> Refusal {
     Refusal::new(
         ResponseError::InvalidRequest,
-        "A resource can be named only once in a request.",
+        "The request contains duplicate resources.",
     )
 }
 
@@ -210,11 +211,11 @@ pub(crate) fn check_entries<'a>(
         }
     }
     let why = if twice {
-        "A config can be named only once in a resource.".to_owned()
+        "The resource contains duplicate config keys.".to_owned()
     } else if without_value.is_empty() {
         return Ok(());
     } else {
-        format!("These configs need a value: {}", without_value.join(", "))
+        format!("Null value not supported for: {}", without_value.join(", "))
     };
     Err(Refusal::new(ResponseError::InvalidRequest, why))
 }

@@ -25,7 +25,10 @@ impl LogLimit {
         let lines = self.lines.fetch_add(1, Ordering::Relaxed);
         if lines == LINES {
             let metric = "fencepost_connections_aborted_total";
-            tracing::info!("many connections are closed for what they sent; {metric} counts them");
+            tracing::info!(
+                "many connections were closed because of invalid requests; further messages are \
+                 suppressed for a few seconds (see {metric})"
+            );
         }
         lines < LINES
     }

@@ -306,7 +306,7 @@ impl Writer {
             let room = response.take_room();
             let reply = codec::encode(&response, settled.version, settled.correlation_id);
             let reply = reply.map_err(|error| {
-                tracing::error!(%error, "a response cannot be encoded");
+                tracing::error!(%error, "failed to encode response");
                 CloseReason::Internal
             })?;
             Ok((reply, room))

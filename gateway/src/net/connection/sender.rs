@@ -71,7 +71,7 @@ impl Senders {
         half: &Arc<OwnedWriteHalf>,
         out: Outgoing,
     ) -> io::Result<(Outgoing, io::Result<usize>)> {
-        let ended = || io::Error::other("no thread to send from files");
+        let ended = || io::Error::other("the thread that sends file data has stopped");
         let turn = self.0.turn.fetch_add(1, Ordering::Relaxed);
         let thread = self.0.threads.get(turn % THREADS).ok_or_else(ended)?;
         let half = Arc::clone(half);

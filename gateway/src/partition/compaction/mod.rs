@@ -297,7 +297,7 @@ impl Partition {
         }
         if scan.opaque > 0 {
             let batches = scan.opaque;
-            tracing::warn!(log = %self.id, batches, "batches that can't be read are not compacted");
+            tracing::warn!(log = %self.id, batches, "compaction skipped unreadable batches");
         }
         let bytes = scan.bytes();
         let survivors = Survivors {
@@ -330,7 +330,7 @@ impl Partition {
         (cleaned.first, cleaned.first_open) = (None, None);
         cleaned.transactional = scan.transactional;
         if rewritten.unsifted_upto > cleaned.opaque_upto {
-            let what = "a part of it lies in a damaged file and is not compacted; tombstones stay";
+            let what = "compaction skipped records in a corrupt file; tombstones are retained";
             tracing::warn!(topic = %self.topic(), log = %self.id, "{what}");
             cleaned.opaque_upto = rewritten.unsifted_upto;
         }

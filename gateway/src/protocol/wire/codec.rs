@@ -16,7 +16,7 @@ use crate::protocol::api::{ApiRequest, ApiResponse, CloseReason};
 /// A response that cannot be encoded: a defect of ours, such as a field that the version does
 /// not have.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("response of api key {key} version {version} cannot be encoded: {why}")]
+#[error("failed to encode response for API key {key} version {version}: {why}")]
 pub struct EncodeError {
     /// Api key.
     pub key: i16,
@@ -121,7 +121,7 @@ macro_rules! define_codec {
             match key {
                 $($key => <$request as Decodable>::decode(&mut body, version)
                     .map(|request| ApiRequest::$name(Box::new(request)))
-                    .map_err(|why| CloseReason::Malformed(format!("decoder: {why}"))),)*
+                    .map_err(|why| CloseReason::Malformed(format!("failed to decode: {why}"))),)*
                 _ => Err(CloseReason::UnsupportedKey(key)),
             }
         }

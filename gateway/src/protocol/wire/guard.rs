@@ -24,10 +24,10 @@ const STRING_MAX: usize = i16::MAX as usize;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum GuardError {
     /// Fewer bytes than the fields need, or a length beyond the end.
-    #[error("fields reach beyond the end of the frame")]
+    #[error("a field extends past the end of the request")]
     Truncated,
     /// More elements claimed than the bytes left can hold.
-    #[error("{0} array elements claimed, more than the frame can hold")]
+    #[error("array length {0} is too large for the size of the request")]
     Count(u32),
     /// More elements in all than a request may have.
     #[error("more than {0} array elements")]
@@ -36,22 +36,22 @@ pub enum GuardError {
     #[error("null where a value is required")]
     Null,
     /// A string is longer than 32,767 bytes.
-    #[error("string of {0} bytes")]
+    #[error("string of {0} bytes exceeds the limit of {STRING_MAX}")]
     StringLength(u32),
     /// A string is not UTF-8.
-    #[error("string is not UTF-8")]
+    #[error("string is not valid UTF-8")]
     Text,
     /// The byte in front of a struct that may be null is neither negative nor 1.
-    #[error("{0} in front of a struct")]
+    #[error("invalid presence marker {0} before a nullable struct")]
     StructMarker(i8),
     /// A varint has more than five bytes.
-    #[error("varint of more than five bytes")]
+    #[error("varint is longer than five bytes")]
     Varint,
     /// A known tagged field does not fill its declared size, or exceeds it.
-    #[error("tagged field {0} does not match its size")]
+    #[error("tagged field {0} does not match its declared size")]
     TagSize(u32),
     /// A known tagged field in a version that does not have it.
-    #[error("tagged field {0} is not part of this version")]
+    #[error("tagged field {0} is not valid in this version")]
     TagVersion(u32),
     /// Too many unknown tagged fields.
     #[error("more than {UNKNOWN_TAGS_MAX} unknown tagged fields")]

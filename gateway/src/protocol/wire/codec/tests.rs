@@ -162,6 +162,6 @@ fn a_field_that_the_version_lacks_is_an_error() {
     assert!(
         error
             .to_string()
-            .starts_with("response of api key 10 version 3 cannot be encoded: ")
+            .starts_with("failed to encode response for API key 10 version 3: ")
     );
 }
