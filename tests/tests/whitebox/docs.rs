@@ -23,9 +23,12 @@ fn same(path: &str, generated: &str) {
 #[test]
 fn protocol() {
     let mut text = String::from(
-        "# APIs\n\n\
-         Generated from the handler list (`gateway/src/protocol/api.rs`); a test keeps it true.\n\n\
-         | key | API | versions | notes |\n|---|---|---|---|\n",
+        "# Protocol support\n\n\
+         This page lists the Kafka APIs and topic configs that Fencepost supports. See also the\n\
+         [differences from Apache Kafka](differences.md). The page is generated from\n\
+         `gateway/src/protocol/api.rs` and the topic config definitions.\n\n\
+         ## APIs\n\n\
+         | Key | API | Versions | Notes |\n|---|---|---|---|\n",
     );
     for api in gateway::api::api_table() {
         let (min, max) = (api.versions.start(), api.versions.end());
@@ -37,19 +40,71 @@ fn protocol() {
         .unwrap();
     }
     topic_configs(&mut text);
-    text.push_str(
-        "\n## Differences from Apache Kafka 4.3.1\n\n\
-         Each has a test that asks for it by its name \
-         (`tests/blackbox/tests/wire/differences.rs`) and that \
-         expects Kafka's\nown answer when it runs on Kafka.\n\n\
-         | difference | what and why |\n|---|---|\n",
-    );
-    let mut known = differences::KNOWN_DIFFERENCES.to_vec();
-    known.sort_unstable();
-    for (name, reason) in known {
-        writeln!(text, "| {name} | {} |", reason.replace('|', "\\|")).unwrap();
-    }
     same("docs/protocol.md", &text);
+}
+
+/// The start of `docs/differences.md`.
+const DIFFERENCES_INTRO: &str = "\
+# Differences from Apache Kafka
+
+This page compares Fencepost with Apache Kafka 4.3.1. [protocol.md](protocol.md) lists the supported
+APIs and versions, and [limits.md](limits.md) lists the resource limits.
+
+## Not supported
+
+| Feature | Behavior |
+|---|---|
+| SASL, TLS, delegation tokens | Listeners must be `PLAINTEXT`. Clients are not authenticated. |
+| ACLs | There is no authorizer. The ACL APIs return SECURITY_DISABLED (54). |
+| Quotas | Clients are not throttled, and quotas cannot be set. |
+| `group.protocol=consumer` (KIP-848) | Consumers get UNSUPPORTED_VERSION (35). \
+Use `group.protocol=classic`. |
+| Share groups, streams groups | Their APIs are not advertised. \
+Kafka Streams works with the classic group protocol. |
+| Replication | Fencepost writes one copy of each record, whatever the replication factor. \
+Redundancy must come from the underlying storage. |
+| Message formats v0 and v1 | Batches in these formats get INVALID_RECORD (87). \
+Produce v0 to v2 and Fetch v0 to v3 are rejected, as in Kafka 4. |
+
+## Leader epochs and retention
+
+- A restart does not change leader epochs. Kafka increments them
+  ([why](decisions/0014-a-restart-keeps-the-leader-epoch.md)).
+- Retention never deletes records at or after the first offset of an open transaction. Kafka does
+  ([details](decisions/0004-segments-are-counted-not-kept.md)).
+";
+
+/// The end of `docs/differences.md`.
+const DIFFERENCES_OUTRO: &str = "
+## How this page is checked
+
+This page is generated from `tests/blackbox/tests/wire/differences.rs`. Each named difference has a
+wire test that expects Fencepost's behavior from Fencepost and Kafka's behavior from Kafka.
+";
+
+/// The first difference of each section, and the section's heading.
+const DIFFERENCES_SECTIONS: &[(&str, &str)] = &[
+    ("end-waits", "Transactions"),
+    ("compressed-records-corrupt", "Produce"),
+    ("negative-byte-limits", "Fetch and consumer offsets"),
+    ("auto-creation-at-once", "Topics and configs"),
+    ("window-after-a-crash", "Crash recovery"),
+    ("newer-schemas", "Connections and request parsing"),
+];
+
+#[test]
+fn differences_page() {
+    let mut text = String::from(DIFFERENCES_INTRO);
+    let mut sections = DIFFERENCES_SECTIONS.iter().peekable();
+    for (name, behavior) in differences::KNOWN_DIFFERENCES {
+        if let Some((_, heading)) = sections.next_if(|(first, _)| first == name) {
+            writeln!(text, "\n## {heading}\n\n| Name | Behavior |\n|---|---|").unwrap();
+        }
+        writeln!(text, "| `{name}` | {} |", behavior.replace('|', "\\|")).unwrap();
+    }
+    assert_eq!(sections.next(), None, "a section has no first difference");
+    text.push_str(DIFFERENCES_OUTRO);
+    same("docs/differences.md", &text);
 }
 
 #[test]
@@ -103,8 +158,8 @@ fn topic_configs(text: &mut String) {
     use gateway::topic_config::{TOPIC_KEYS, keys::Use};
     text.push_str(
         "\n## Topic configs\n\n\
-         These take effect, at creation and at run time.\n\n\
-         | config | what it is for |\n|---|---|\n",
+         These take effect, whether they are set when a topic is created or altered later.\n\n\
+         | Config | Description |\n|---|---|\n",
     );
     for key in TOPIC_KEYS {
         if matches!(key.usage, Use::Rules(_)) {
@@ -112,9 +167,9 @@ fn topic_configs(text: &mut String) {
         }
     }
     text.push_str(
-        "\nThese have no effect. A valid value is stored and described, and the first topic that \
-         sets one is logged.\n\n\
-         | config | what it is for in Kafka |\n|---|---|\n",
+        "\nThese have no effect. Fencepost stores valid values and returns them in \
+         DescribeConfigs. It logs a\nwarning the first time a topic sets one.\n\n\
+         | Config | Purpose in Kafka |\n|---|---|\n",
     );
     for key in TOPIC_KEYS
         .iter()

@@ -21,7 +21,7 @@ struct Entry {
     fields: Vec<String>,
     /// Why.
     reason: String,
-    /// Section of the design or file below `docs/decisions` where that was decided.
+    /// The record in `docs/decisions` that explains it, if there is one.
     decision: Option<String>,
 }
 

@@ -1,7 +1,7 @@
 //! The differential runner: the same raw scripts play on Apache Kafka and on Fencepost, and every
 //! field of every answer is compared.
 //!
-//! A script is one vector of the wire contract. It sends requests one by one; answers are decoded
+//! Each script, or vector, covers one scenario. It sends requests one by one; answers are decoded
 //! by their schemas and told field by field, with ids, ports and times by their kind instead of
 //! their value ([`fields`]). What it expects by literal codes is what Kafka does: there a miss is a
 //! fault of the script, here it is a difference. Known differences are a file
@@ -24,10 +24,10 @@ pub use vectors::ALL;
 
 use side::Setting;
 
-/// A script by its name in the contract.
+/// A named script.
 #[derive(Debug, Clone, Copy)]
 pub struct Vector {
-    /// As in the contract: `I01`.
+    /// Its name, such as `I01`.
     pub id: &'static str,
     /// What the brokers are set to.
     setting: Setting,

@@ -1,181 +1,221 @@
-//! What Fencepost answers differently from Apache Kafka 4.3.1, each with its reason. A test asks
-//! for the difference by its name; a name that no test asks for fails
-//! [`every_difference_is_tested`].
+//! How Fencepost's behavior differs from Apache Kafka 4.3.1. A test refers to a difference by its
+//! name; a name that no test uses fails [`every_difference_is_tested`].
 
-/// Name and reason.
+/// Name and description, in the order of `docs/differences.md`. The headings of that page are in
+/// `tests/tests/whitebox/docs.rs`, each with the name of its first difference.
 pub(crate) const KNOWN_DIFFERENCES: &[(&str, &str)] = &[
-    (
-        "auto-creation-at-once",
-        "Metadata waits for the topic that it creates; Kafka answers 3 first and the client asks \
-         again",
-    ),
-    (
-        "commit-after-timeout",
-        "EndTxn v5 with a commit after the broker aborted the transaction gets PRODUCER_FENCED \
-         (90), as older versions do; Kafka returns INVALID_TXN_STATE (48)",
-    ),
-    (
-        "commit-of-nothing",
-        "EndTxn v5 with a commit and no open transaction gets CONCURRENT_TRANSACTIONS (51) once \
-         per epoch, because the Java client's commit can overtake its first batch; Kafka returns \
-         INVALID_TXN_STATE (48) immediately",
-    ),
-    (
-        "compressed-records-corrupt",
-        "INVALID_RECORD (87) for compressed records that do not decode or exceed 64 MiB; Kafka \
-         returns -1 for the former and has no limit",
-    ),
-    (
-        "configs-of-many-topics",
-        "CreateTopics tells the configs of topics where a request has at most 64: the answer would \
-         be a hundred times as large as the request; Kafka tells all",
-    ),
-    (
-        "elements-of-a-frame",
-        "a frame of many empty elements is closed before they are decoded: each would take more \
-         memory than its bytes",
-    ),
-    (
-        "length-beyond-31-bits",
-        "a compact length of 2^32-1 is closed; Kafka reads it as null where null is allowed",
-    ),
+    // Transactions
     (
         "end-waits",
-        "EndTxn is answered when the markers are written, and so is its repeat (design, section 4: \
-         EndTxn); Kafka answers before and tells the repeat to come again (T22, T25)",
-    ),
-    (
-        "epochs-of-others",
-        "EndTxn v5 with the epoch before is answered as a repeat where both epochs are one \
-         session's; else 90: Kafka tells it the outcome and the epoch of another session too (T31)",
-    ),
-    (
-        "fence-without-a-transaction",
-        "after a new session of a transactional id nobody appends with an older epoch, on any \
-         partition; Kafka knows it only where a marker came, or for transactional batches",
-    ),
-    (
-        "finest-key-is-shown",
-        "where several keys of the broker give a topic its value, the finest is named, also for \
-         the default; Kafka names the one that was set",
-    ),
-    (
-        "frame-limit-by-api",
-        "only Produce has a use for frames over 8 MiB: others are closed before memory is spent; \
-         Kafka waits for the bytes",
-    ),
-    (
-        "refused-first-batch",
-        "a first batch that is refused leaves nothing behind; in Kafka its sequence stays the \
-         lowest of its transaction, and the right one is refused too (T49)",
-    ),
-    (
-        "half-closed",
-        "a client that ended its direction still gets the answers that it is owed",
-    ),
-    (
-        "impossible-batch-length",
-        "87 for the partition that has it; Kafka fails every partition with -1",
-    ),
-    (
-        "log-dir-sizes",
-        "DescribeLogDirs tells what batches take in the journal, with 64 bytes of a frame's header \
-         for each; Kafka the bytes of its files",
-    ),
-    (
-        "limits-of-transactions",
-        "at most 10,000 partitions and 1,000 groups a transaction: 42, and 120 from Produce v12, \
-         TxnOffsetCommit v5 and AddOffsetsToTxn v4 on; 65,536 transactional ids and 32 MiB a slot: \
-         15; Kafka has no such limits",
-    ),
-    (
-        "log-start-after-a-crash",
-        "records that were deleted stay deleted; Kafka writes the log's start down once a minute",
-    ),
-    (
-        "markers-without-a-leader",
-        "a transaction is complete when all of its markers are written; where a partition has no \
-         leader yet while its coordinator starts, Kafka 4.3.1 takes it for deleted and writes no \
-         marker: the transaction hangs there (KAFKA-20734; T47)",
-    ),
-    (
-        "markers-from-own-host",
-        "WriteTxnMarkers, and AddPartitionsToTxn from v4 on, come from the broker's own host, 31 \
-         otherwise: there are no roles to tell who may end what others have open; Kafka without an \
-         authorizer takes them from anywhere",
-    ),
-    (
-        "negative-byte-limits",
-        "read as 0, so that the first batch comes; Kafka answers -1",
-    ),
-    (
-        "newer-schemas",
-        "WriteTxnMarkers v2 and ListOffsets v11 are neither advertised nor served: the decoder has \
-         no schema for them; Kafka has both (T41, R07)",
-    ),
-    (
-        "null-records",
-        "87; Kafka throws while logging and never answers",
-    ),
-    (
-        "offset-deltas",
-        "87; Kafka stores offsets that lie outside of their batch, or renumbers compressed records",
-    ),
-    (
-        "partition-twice",
-        "87 for it and nothing of it appended; Kafka keeps the last and loses the first silently",
-    ),
-    (
-        "offset-fetch-group-error",
-        "an error for the group stands at each partition too: aiokafka looks nowhere else and \
-         would read everything again; Kafka names no partition from v2 on",
-    ),
-    (
-        "offset-fetch-group-twice",
-        "42 for a group that the same request names before: once is enough, and keeps the answer \
-         in proportion; Kafka answers each",
-    ),
-    (
-        "offset-fetch-partition-twice",
-        "answered once, so that an answer is never larger than what is stored; Kafka answers each",
-    ),
-    (
-        "prepared-shows-all",
-        "DescribeTransactions tells every partition of a decided transaction until the last marker \
-         is written; the admin port says of each whether it is open; Kafka leaves those out that \
-         have their marker",
-    ),
-    (
-        "producer-fields",
-        "87 for a producer id, epoch and transactional bit that contradict each other; Kafka \
-         appends them unchecked",
-    ),
-    (
-        "recreated-in-a-transaction",
-        "a topic that was deleted and created again is not in the transaction that its name was \
-         added to: 48 until it is added again (design, section 5: a name is not an identity), 120 \
-         in Produce v11, and from v12 on the batch adds it; Kafka appends",
+        "EndTxn responds only after the markers are written, and so does a retry of it. Kafka \
+         responds before writing them, and returns CONCURRENT_TRANSACTIONS (51) to a retry until \
+         they are written.",
     ),
     (
         "rejoin-waits",
-        "a new session waits up to 100 ms for the abort of what is open (design, section 4: rejoin \
-         while Ongoing aborts first); Kafka tells it to come again at once (T11)",
+        "InitProducerId waits up to 100 ms for the previous producer's open transaction to abort. \
+         Kafka returns CONCURRENT_TRANSACTIONS (51) immediately.",
+    ),
+    (
+        "commit-after-timeout",
+        "An EndTxn v5 commit that arrives after the broker aborted the transaction gets \
+         PRODUCER_FENCED (90), as in v2 to v4. Kafka returns INVALID_TXN_STATE (48).",
+    ),
+    (
+        "commit-of-nothing",
+        "An EndTxn v5 commit with no open transaction gets CONCURRENT_TRANSACTIONS (51) once per \
+         epoch, because the Java client's commit can overtake its first batch. Kafka returns \
+         INVALID_TXN_STATE (48) immediately.",
+    ),
+    (
+        "epochs-of-others",
+        "EndTxn v5 with the previous epoch counts as a retry only if both epochs belong to the \
+         same producer instance. Otherwise it gets PRODUCER_FENCED (90). Kafka returns the outcome \
+         and the new epoch even to a replaced instance.",
+    ),
+    (
+        "fence-without-a-transaction",
+        "Once a new producer initializes a transactional id, every partition rejects batches with \
+         an older epoch. Kafka rejects only transactional batches, and batches for partitions that \
+         received a marker.",
+    ),
+    (
+        "refused-first-batch",
+        "If a transaction's first batch on a partition is rejected, it leaves no state, so the \
+         correct batch is accepted. Kafka remembers the rejected sequence number as the \
+         transaction's lowest and rejects the correct batch too.",
+    ),
+    (
+        "recreated-in-a-transaction",
+        "A topic that is deleted and recreated during a transaction is a different topic and must \
+         be added again. Until then, Produce gets INVALID_TXN_STATE (48), or TRANSACTION_ABORTABLE \
+         (120) in v11. From v12, Produce adds the partition itself. Kafka appends the batch.",
+    ),
+    (
+        "limits-of-transactions",
+        "A transaction can include at most 10,000 partitions and 1,000 groups. Adding more gets \
+         INVALID_REQUEST (42), or TRANSACTION_ABORTABLE (120) from Produce v12, TxnOffsetCommit v5 \
+         and AddOffsetsToTxn v4. Transactional ids are hashed into slots, each limited to 65,536 \
+         ids and 32 MiB; a full slot returns COORDINATOR_NOT_AVAILABLE (15). Kafka has no such \
+         limits.",
+    ),
+    (
+        "markers-without-a-leader",
+        "A transaction completes only when all of its markers are written. If a partition has no \
+         leader yet when the coordinator starts, Kafka 4.3.1 treats it as deleted and skips its \
+         marker, so the transaction hangs there (KAFKA-20734).",
+    ),
+    (
+        "markers-from-own-host",
+        "WriteTxnMarkers and AddPartitionsToTxn v4 and later are accepted only from the broker's \
+         host, because there are no ACLs to protect other clients' transactions. Other hosts get \
+         CLUSTER_AUTHORIZATION_FAILED (31). Kafka without an authorizer accepts them from any \
+         host.",
+    ),
+    (
+        "prepared-shows-all",
+        "DescribeTransactions lists every partition of a committing or aborting transaction until \
+         the last marker is written; the admin API shows which are still open. Kafka omits \
+         partitions that already have their marker.",
+    ),
+    // Produce
+    (
+        "compressed-records-corrupt",
+        "Compressed records that fail to decode, or that exceed 64 MiB after decompression, get \
+         INVALID_RECORD (87). Kafka returns UNKNOWN_SERVER_ERROR (-1) for the former and has no \
+         such limit.",
+    ),
+    (
+        "unknown-codec",
+        "A batch with an unknown compression codec gets INVALID_RECORD (87). Kafka returns \
+         UNKNOWN_SERVER_ERROR (-1).",
+    ),
+    (
+        "impossible-batch-length",
+        "A batch with an impossible length gets INVALID_RECORD (87) for its own partition only. \
+         Kafka fails every partition in the request with UNKNOWN_SERVER_ERROR (-1).",
+    ),
+    (
+        "null-records",
+        "A null records field gets INVALID_RECORD (87). Kafka throws an exception while logging \
+         the request and never responds.",
+    ),
+    (
+        "offset-deltas",
+        "A batch whose offset deltas are not consecutive from 0 gets INVALID_RECORD (87). Kafka \
+         stores offsets that fall outside the batch, or renumbers the records if they are \
+         compressed.",
+    ),
+    (
+        "partition-twice",
+        "A partition that appears twice in a request gets INVALID_RECORD (87), and neither batch \
+         is appended. Kafka appends the last batch and silently drops the first.",
+    ),
+    (
+        "producer-fields",
+        "A batch whose producer id, epoch and transactional flag are inconsistent gets \
+         INVALID_RECORD (87). Kafka appends it without checking.",
+    ),
+    // Fetch and consumer offsets
+    (
+        "negative-byte-limits",
+        "Fetch treats a negative byte limit as 0 and returns the first batch. Kafka returns \
+         UNKNOWN_SERVER_ERROR (-1).",
+    ),
+    (
+        "offset-fetch-group-error",
+        "OffsetFetch repeats a group-level error on every partition, because aiokafka checks only \
+         there and would otherwise consume everything again. From v2, Kafka returns no partitions \
+         with such an error.",
+    ),
+    (
+        "offset-fetch-group-twice",
+        "If OffsetFetch names a group more than once, the duplicates get INVALID_REQUEST (42), \
+         which bounds the response size. Kafka returns offsets for each occurrence.",
+    ),
+    (
+        "offset-fetch-partition-twice",
+        "If OffsetFetch names a partition more than once, the response lists it once, which bounds \
+         the response size. Kafka lists each occurrence.",
+    ),
+    // Topics and configs
+    (
+        "auto-creation-at-once",
+        "Metadata waits until an auto-created topic exists. Kafka first returns \
+         UNKNOWN_TOPIC_OR_PARTITION (3), and the client retries.",
     ),
     (
         "replication-factor",
-        "accepted: the store replicates or does not, and the answer reports one replica, or \
-         `virtual.replicas`",
+        "CreateTopics accepts any replication factor, because replication is left to the store. \
+         The topic reports one replica, or the number set by `virtual.replicas`. Kafka returns \
+         INVALID_REPLICATION_FACTOR (38) if the factor is 0 or exceeds the number of brokers.",
+    ),
+    (
+        "configs-of-many-topics",
+        "CreateTopics returns topic configs only if the request has at most 64 topics, because the \
+         configs make the response about 100 times larger than the request. Kafka always returns \
+         them.",
+    ),
+    (
+        "finest-key-is-shown",
+        "Where several broker configs supply a topic default, such as `log.roll.ms` and \
+         `log.roll.hours`, DescribeConfigs names the one with the finest unit, even if none is \
+         set. Kafka names the one that was set.",
+    ),
+    (
+        "unknown-config-operation",
+        "IncrementalAlterConfigs with an unknown operation gets INVALID_REQUEST (42). Kafka \
+         returns UNKNOWN_SERVER_ERROR (-1).",
+    ),
+    (
+        "log-dir-sizes",
+        "DescribeLogDirs reports the space that batches occupy in the journal (the files shared by \
+         all partitions), including a 64-byte header per batch. Kafka reports the size of its \
+         segment files.",
+    ),
+    // Crash recovery
+    (
+        "window-after-a-crash",
+        "Each producer's last five batches are still recognized as duplicates after a restart. \
+         Kafka recognizes only the most recent one.",
+    ),
+    (
+        "log-start-after-a-crash",
+        "Records removed by DeleteRecords stay deleted after a crash. Kafka checkpoints the log \
+         start offset once a minute, so they can reappear.",
+    ),
+    // Connections and request parsing
+    (
+        "newer-schemas",
+        "WriteTxnMarkers v2 and ListOffsets v11 are neither advertised nor accepted, because the \
+         protocol library has no schemas for them. Kafka supports both.",
+    ),
+    (
+        "frame-limit-by-api",
+        "Only Produce requests may exceed 8 MiB. Any other request that declares a larger size \
+         closes the connection before memory is allocated for it. Kafka waits for the rest of the \
+         request.",
+    ),
+    (
+        "elements-of-a-frame",
+        "A request with a very large number of empty array elements closes the connection before \
+         it is decoded, because each element takes far more memory than wire bytes. Kafka \
+         processes the request.",
+    ),
+    (
+        "length-beyond-31-bits",
+        "A compact length of 2^32-1 closes the connection. Kafka reads it as null where null is \
+         allowed.",
     ),
     (
         "text-not-utf8",
-        "closed: no name that is stored can be other than UTF-8; Kafka replaces the bytes, which \
-         makes different names equal",
+        "A string that is not valid UTF-8 closes the connection. Kafka replaces the invalid bytes, \
+         which can make different names equal.",
     ),
-    ("unknown-config-operation", "42; Kafka answers -1"),
-    ("unknown-codec", "87; Kafka answers -1"),
     (
-        "window-after-a-crash",
-        "all five batches of the window survive; Kafka knows only the newest one after a restart",
+        "half-closed",
+        "A client that shuts down its sending side of the connection still receives the responses \
+         to the requests it has sent.",
     ),
 ];
 

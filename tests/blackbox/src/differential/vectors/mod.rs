@@ -1,5 +1,5 @@
-//! The scripts, by their names in the contract: idempotence (I), reading (R), ApiVersions (A), and
-//! what administers (D, which the contract has no vectors of).
+//! The scripts. The first letter of a name gives its subject: idempotence (I), reading (R),
+//! ApiVersions (A) or administration (D).
 
 mod admin;
 mod frames;
