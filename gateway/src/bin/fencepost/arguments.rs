@@ -31,29 +31,29 @@ pub(super) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Run a broker; this is what happens without a command, too
+    /// Run a broker (the default command)
     Serve(Serve),
-    /// Say whether a configuration can be used, and what each key of it does
+    /// Validate a configuration and show the origin and effect of each key that is set
     CheckConfig(CheckConfig),
     /// Print a shell completion script
     Completions(Completions),
-    /// The configuration with its origins, and what its keys mean
+    /// Show configuration values and explain keys
     Config(Configuration),
     /// Print the records of a topic
     Consume(Consume),
-    /// Look for what keeps clients from using a cluster
+    /// Diagnose client connection problems, such as unreachable advertised addresses
     Doctor(Doctor),
-    /// Consumer groups of a cluster
+    /// Manage consumer groups and their offsets
     Group(Group),
-    /// Ask a broker whether it is well
+    /// Check a broker's liveness or readiness, for example in a container health check
     Health(Health),
-    /// Write records to a topic
+    /// Write records to a topic, one per line of input
     Produce(Produce),
-    /// The store of a broker that does not run
+    /// Inspect a stopped broker's data directory without modifying it
     Store(Store),
-    /// Topics of a cluster
+    /// Manage topics
     Topic(Topic),
-    /// Transactions of a cluster
+    /// Inspect and abort transactions
     Txn(Txn),
 }
 
@@ -61,10 +61,10 @@ pub(super) enum Command {
 pub(super) struct Serve {
     #[command(flatten)]
     pub(super) sources: Sources,
-    /// Print one line of JSON with the addresses when ready
+    /// When ready, print the addresses as one line of JSON (useful with port 0)
     #[arg(long)]
     pub(super) print_addresses: bool,
-    /// Say whether this configuration can be used, as check-config does, and exit
+    /// Validate the configuration and exit, like check-config
     #[arg(long)]
     pub(super) check_config: bool,
 }
@@ -72,45 +72,48 @@ pub(super) struct Serve {
 /// Where the configuration comes from.
 #[derive(Debug, Clone, Default, Args)]
 pub(super) struct Sources {
-    /// Configuration file: server.properties, or TOML
+    /// Configuration file, in server.properties or TOML format
     config: Option<PathBuf>,
-    /// The file is in the form of server.properties, whatever its name
+    /// Parse the configuration file as server.properties, regardless of its name
     #[arg(long, requires = "config")]
     properties: bool,
-    /// Refuse keys that have no effect or are not known
+    /// Reject keys that are unknown or have no effect
     #[arg(long)]
     strict_config: bool,
-    /// Where everything is kept (log.dirs) [default: data]
+    /// Data directory (log.dirs) [default: data]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
-    /// This broker's number (node.id) [default: 0]
+    /// Broker ID (node.id) [default: 0]
     #[arg(long, value_name = "N", allow_hyphen_values = true)]
     broker_id: Option<String>,
-    /// Where records are kept: sled:, sled:?layout=kv, memory: or strict: (store) [default: sled:]
+    /// Storage backend (store): sled: (journal files), sled:?layout=kv (records in sled), memory:
+    /// (not persistent) or strict: (for tests) [default: sled:]
     #[arg(long, value_name = "URL")]
     store: Option<String>,
-    /// Health, metrics, transactions over HTTP (admin.listen) [default: 127.0.0.1:9644]
+    /// Address of the HTTP admin API for health, metrics and transactions (admin.listen) [default:
+    /// 127.0.0.1:9644]
     #[arg(long, value_name = "HOST:PORT")]
     admin_listen: Option<String>,
-    /// File with the token that callers of the admin port must show (admin.token.file)
+    /// File containing the token that admin API clients must send (admin.token.file)
     #[arg(long, value_name = "FILE")]
     admin_token_file: Option<String>,
-    /// Let callers of the admin port inject faults (enable.faults)
+    /// Allow fault injection through the admin API (enable.faults)
     #[arg(long)]
     enable_faults: bool,
-    /// Local directory of the index (index.dir) [default: index in the data directory]
+    /// Directory for the index, on a local disk (index.dir) [default: index in the data directory]
     #[arg(long, value_name = "DIR")]
     index_dir: Option<String>,
-    /// Set any key of the configuration; can be repeated
+    /// Set a configuration key, overriding the file and the environment; can be repeated
     #[arg(long = "override", value_name = "KEY=VALUE")]
     overrides: Vec<String>,
-    /// Replace the default of a key, below the file and the environment; can be repeated
+    /// Change the default of a key; the file and the environment take precedence; can be repeated
     #[arg(long = "default", value_name = "KEY=VALUE", value_parser = key_and_value)]
     defaults: Vec<(String, String)>,
-    /// Log lines: pretty, json, logfmt (logging.format) [default: pretty on a terminal, else json]
+    /// Log format: pretty, json or logfmt (logging.format) [default: pretty on a terminal,
+    /// otherwise json]
     #[arg(long, value_name = "FORMAT")]
     log_format: Option<String>,
-    /// What is logged: LEVEL or TARGET=LEVEL,... (logging.filter; also RUST_LOG) [default: info]
+    /// Log filter: LEVEL or TARGET=LEVEL,... (logging.filter; also RUST_LOG) [default: info]
     #[arg(long, value_name = "FILTER")]
     log: Option<String>,
 }
@@ -140,7 +143,7 @@ pub(super) fn unknown_command() -> Option<String> {
     let scored = names.map(|name| (strsim::jaro_winkler(&word.to_lowercase(), name), name));
     let hint = match scored.max_by(|a, b| a.0.total_cmp(&b.0)) {
         Some((score, name)) if score > 0.7 => format!("Did you mean '{name}'?"),
-        _ => "There is no such configuration file either; see 'fencepost --help'.".to_owned(),
+        _ => "No configuration file has that name either; see 'fencepost --help'.".to_owned(),
     };
     Some(format!("unknown command '{word}'. {hint}"))
 }

@@ -9,22 +9,74 @@ use crate::arguments::Arguments;
 
 const HEAD: &str = "# Command line
 
-Generated from the arguments of `fencepost` (`gateway/src/bin/fencepost/arguments.rs`).
-`UPDATE_GOLDEN=1 scripts/test.sh only unit docs::` rewrites it.
-`fencepost COMMAND --help` says the same.
+`fencepost` runs the broker (`serve`, the default command) and includes tools to operate it.
+`fencepost COMMAND --help` prints the same descriptions as this page.
 
-Exit codes of all commands but `serve`: 0 done; 1 a finding, or refused by the broker; 2 a wrong
-argument or configuration; 3 the broker can't be reached; 4 no answer in time. `serve` ends with 0
-after an orderly stop, with 1 when the broker could not start or was taken over, with 2 for a wrong
-argument or configuration. What went wrong is on standard error, what was found or done in spite of
-it on standard output.
+- `topic`, `produce`, `consume`, `group`, `txn` and `doctor` are Kafka clients. They work with any
+  Kafka broker that has a plaintext listener. They do not support SASL or TLS.
+- `health` queries the admin API of a Fencepost broker.
+- `check-config` and `config` read the same file, environment and options as `serve`, without
+  starting a broker. `check-config` also reports invalid values.
+- `store` reads a data directory and never modifies it. With `layout=kv` it reads a temporary copy
+  of the database, which it creates in `TMPDIR`.
 
-`serve` stops in order at SIGTERM and SIGINT, and at once at a second one. SIGHUP reloads nothing,
-and says so; SIGUSR1 logs a line about what the broker has.
+## Exit codes
 
-`--format` of every command that has rows to print: `table`; `wide`, a table with more columns;
-`json`, one document; `jsonl`, one a line; `yaml`; `help`, which does nothing but say what the
-others have.
+| Code | `serve` | Other commands |
+|---|---|---|
+| 0 | Clean shutdown | Success |
+| 1 | Startup failed, another process took over, or a second signal cut the shutdown short | \
+The operation was rejected or failed, or a check found a problem |
+| 2 | Invalid argument or configuration | Invalid argument or configuration |
+| 3 | | The broker is unreachable, or the connection was lost |
+| 4 | | The broker did not respond within `--timeout` |
+
+Errors go to standard error. A command that fails partway still prints its results to standard
+output.
+
+## Output formats
+
+Commands that list or describe something accept `--format`:
+
+| Format | Output |
+|---|---|
+| `table` | Aligned columns (the default) |
+| `wide` | A table with extra columns, if the command has any |
+| `json` | One JSON document |
+| `jsonl` | One JSON object per line |
+| `yaml` | YAML |
+| `help` | A list of the output fields; the command itself does not run |
+
+The `--format` of `consume` takes `json` or a format string instead. `store dump` and `store export`
+always print one JSON object per line.
+
+## Options shared with kcat
+
+| Command | Options with the same meaning as in kcat |
+|---|---|
+| `produce` | `-b`, `-p`, `-k`, `-K`, `-D`, `-H`, `-Z`, `-c`, `-l`, `-q` |
+| `consume` | `-b`, `-p`, `-o` (except `stored`), `-e`, `-c`, `-f`, `-J`, `-K`, `-D`, `-Z` |
+
+The topic is a positional argument, so there is no `-t`. Other kcat options, such as `-G`, `-X` and
+`consume -q`, are not supported.
+
+`produce` is always idempotent and uses `acks=all`. It exits with code 0 only if every record it
+read was acknowledged. With `--txn`, either all records are committed or none are.
+
+## Signals
+
+| Signal | Effect on `serve` |
+|---|---|
+| SIGTERM, SIGINT | Starts a clean shutdown; a second signal exits immediately |
+| SIGHUP | Logs a warning; the configuration is not reloaded |
+| SIGUSR1 | Logs the number of connections, topics and partitions |
+";
+
+const FOOT: &str = "
+---
+
+This page is generated from the argument definitions in `gateway/src/bin/fencepost/`. To update it,
+run `UPDATE_GOLDEN=1 scripts/test.sh only unit docs::`.
 ";
 
 fn page() -> String {
@@ -38,7 +90,7 @@ fn page() -> String {
             &mut page,
         );
     }
-    page
+    page + FOOT
 }
 
 fn write(command: &Command, name: &str, page: &mut String) {
@@ -54,7 +106,7 @@ fn write(command: &Command, name: &str, page: &mut String) {
         }
         return;
     }
-    page.push_str("\n| argument | what it does |\n|---|---|\n");
+    page.push_str("\n| Argument | Description |\n|---|---|\n");
     let arguments = command.get_arguments().filter(|arg| !arg.is_hide_set());
     for argument in arguments.filter(|arg| arg.get_id() != "help" && arg.get_id() != "version") {
         let help = argument
@@ -102,7 +154,7 @@ fn values(argument: &Arg) -> String {
         .collect();
     let mut text = String::new();
     if !possible.is_empty() {
-        write!(text, "; {}", possible.join(", ")).unwrap();
+        write!(text, "; one of {}", possible.join(", ")).unwrap();
     }
     if !default.is_empty() {
         write!(text, " [default: {}]", default.join(", ")).unwrap();
@@ -120,7 +172,7 @@ fn the_page_of_the_command_line_is_current() {
     }
     let written = std::fs::read_to_string(&path).unwrap_or_default();
     let repair = "UPDATE_GOLDEN=1 scripts/test.sh only unit docs::";
-    assert!(written == page, "{} has drifted: {repair}", path.display());
+    assert!(written == page, "{} is stale; run {repair}", path.display());
 }
 
 #[test]

@@ -50,7 +50,9 @@ fn ask(answer: impl Future<Output = Result<String, Failure>>) -> ExitCode {
         .build();
     let outcome = match runtime {
         Ok(runtime) => runtime.block_on(answer),
-        Err(error) => Err(Failure::Refused(format!("cannot start: {error}"))),
+        Err(error) => Err(Failure::Refused(format!(
+            "failed to start the async runtime: {error}"
+        ))),
     };
     output::finish(outcome)
 }

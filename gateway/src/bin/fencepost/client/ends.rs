@@ -18,10 +18,10 @@ pub(crate) const EARLIEST: i64 = -2;
 /// What a reader sees of transactions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Isolation {
-    /// Everything.
+    /// All records, including those of open and aborted transactions.
     #[value(name = "read_uncommitted", alias = "uncommitted")]
     ReadUncommitted,
-    /// What was committed, up to the last stable offset.
+    /// Committed and non-transactional records, up to the last stable offset.
     #[value(name = "read_committed", alias = "committed")]
     ReadCommitted,
 }
@@ -69,7 +69,7 @@ pub(crate) async fn ask(
 ) -> Result<BTreeMap<Place, (i16, Option<i64>)>, Failure> {
     let mut by_leader: BTreeMap<&str, BTreeMap<&str, Vec<ListOffsetsPartition>>> = BTreeMap::new();
     for place in places {
-        let missing = || format!("{}-{} has no leader, or does not exist", place.0, place.1);
+        let missing = || format!("{}-{} does not exist or has no leader", place.0, place.1);
         let leader = leaders
             .get(place)
             .ok_or_else(|| Failure::Refused(missing()))?;

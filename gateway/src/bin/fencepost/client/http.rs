@@ -44,7 +44,7 @@ pub(crate) async fn get(address: &str, path: &str, patience: Duration) -> Result
     tokio::select! {
         biased;
         answer = Box::pin(ask(address, path)) => answer,
-        () = late => Err(Failure::TimedOut(format!("{address}: no answer within {patience:?}"))),
+        () = late => Err(Failure::TimedOut(format!("{address}: no response within {patience:?}"))),
     }
 }
 
@@ -60,7 +60,7 @@ async fn ask(address: &str, path: &str) -> Result<Answer, Failure> {
     let answer = exchange(stream, request).await;
     answer.map_err(|error| match io_cause(&error) {
         Some(cause) => failed(cause),
-        None => failed(&"no HTTP: is this the admin port?"),
+        None => failed(&"not an HTTP response; check that this is the admin port"),
     })
 }
 
@@ -147,7 +147,7 @@ mod tests {
             "HTTP/1.1 x\r\n\r\n",
         ] {
             let failure = get_from_mock(response).await.unwrap_err();
-            let expected = ": no HTTP: is this the admin port?";
+            let expected = ": not an HTTP response; check that this is the admin port";
             assert!(
                 matches!(&failure, Failure::Unreachable(text) if text.ends_with(expected)),
                 "{response:?}: {failure:?}"

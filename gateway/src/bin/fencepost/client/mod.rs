@@ -9,6 +9,7 @@ pub(crate) mod topics;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
+use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,8 +18,8 @@ use clap::Args;
 use futures_util::future::select_ok;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{
-    ApiVersionsRequest, FindCoordinatorRequest, MetadataRequest, MetadataResponse, RequestHeader,
-    ResponseHeader,
+    ApiKey, ApiVersionsRequest, FindCoordinatorRequest, MetadataRequest, MetadataResponse,
+    RequestHeader, ResponseHeader,
 };
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, StrBytes};
 use store_adapter::runtime::{Clock, Env};
@@ -77,7 +78,7 @@ impl fmt::Display for Key<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Group(name) => write!(f, "group {name}"),
-            Self::Transaction(name) => write!(f, "transactional id {name}"),
+            Self::Transaction(name) => write!(f, "transactional ID {name}"),
         }
     }
 }
@@ -85,7 +86,7 @@ impl fmt::Display for Key<'_> {
 /// Which cluster, and how long to wait for it.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Connect {
-    /// Brokers of the cluster, separated by commas; one that responds is used
+    /// Comma-separated list of brokers; the first to respond is used
     #[arg(
         short = 'b',
         long,
@@ -94,7 +95,7 @@ pub(crate) struct Connect {
         default_value = "127.0.0.1:9092"
     )]
     bootstrap_server: String,
-    /// How long to wait for an answer, in milliseconds
+    /// Time to wait for a response, in milliseconds
     #[arg(long, global = true, value_name = "MS", default_value_t = 10_000)]
     timeout: u64,
 }
@@ -120,6 +121,7 @@ pub(crate) struct Client {
 
 #[derive(Debug)]
 struct Connection {
+    address: String,
     stream: TcpStream,
     next_correlation_id: i32,
     /// Versions that the broker knows, by api key.
@@ -336,7 +338,7 @@ impl Client {
         }
         if listed.is_empty() {
             return Err(Failure::Usage(
-                "--bootstrap-server must name a HOST:PORT".to_owned(),
+                "--bootstrap-server must list at least one HOST:PORT".to_owned(),
             ));
         }
         let attempts = listed.iter().map(|address| {
@@ -370,23 +372,24 @@ async fn within<T>(
         biased;
         // On the heap: answers of some apis are large.
         answer = Box::pin(answer) => answer,
-        () = late => Err(Failure::TimedOut(format!("{what}: no answer within {patience:?}"))),
+        () = late => Err(Failure::TimedOut(format!("{what}: no response within {patience:?}"))),
     }
 }
 
 impl Connection {
     async fn open(address: &str) -> Result<Self, Failure> {
-        let failed = |error| Failure::Unreachable(format!("{address}: {error}"));
+        let failed = |error| Failure::Unreachable(format!("cannot connect to {address}: {error}"));
         let stream = TcpStream::connect(address).await.map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
         let mut connection = Self {
+            address: address.to_owned(),
             stream,
             next_correlation_id: 0,
             versions: BTreeMap::new(),
         };
         // Version 0 is answered by every broker, with every key.
         let answer = connection.call(&ApiVersionsRequest::default(), 0).await?;
-        check(answer.error_code, || format!("{address}: ApiVersions"))?;
+        check(answer.error_code, || format!("ApiVersions to {address}"))?;
         connection.versions = answer
             .api_keys
             .iter()
@@ -398,7 +401,13 @@ impl Connection {
     /// The newest version of an api that both sides know.
     fn version<R: Request>(&self, address: &str, most: i16) -> Result<i16, Failure> {
         let ours = <R as Message>::VERSIONS;
-        let unknown = || Failure::Refused(format!("{address} does not offer api key {}", R::KEY));
+        let unknown = || {
+            let key = R::KEY;
+            let name = ApiKey::try_from(key).map_or("API".to_owned(), |api| format!("{api:?}"));
+            Failure::Refused(format!(
+                "{address} supports no compatible version of {name} (key {key})"
+            ))
+        };
         let (min, max) = self.versions.get(&R::KEY).ok_or_else(unknown)?;
         let version = ours.max.min(*max).min(most);
         if version < ours.min.max(*min) {
@@ -414,25 +423,45 @@ impl Connection {
     ) -> Result<R::Response, Failure> {
         let id = self.next_correlation_id;
         self.next_correlation_id = id.wrapping_add(1);
-        let broken = |error: std::io::Error| Failure::Unreachable(format!("connection: {error}"));
+        let address = self.address.as_str();
+        let broken = |error: io::Error| connection_lost(address, id, &error);
         let frame = encode(request, version, id)?;
         self.stream.write_all(&frame).await.map_err(broken)?;
         let length = self.stream.read_u32().await.map_err(broken)?;
         let length = usize::try_from(length).unwrap_or(usize::MAX);
         if length > ANSWER_LEN_MAX {
-            let what = format!("an answer of {length} bytes: is this a Kafka listener?");
-            return Err(Failure::Unreachable(what));
+            return Err(Failure::Unreachable(format!(
+                "{address} announced a response of {length} bytes; check that it is a plaintext \
+                 Kafka listener"
+            )));
         }
         // Grows with what arrives, not with what is claimed.
         let mut body = Vec::new();
         let mut rest = (&mut self.stream).take(u64::try_from(length).unwrap_or(0));
         rest.read_to_end(&mut body).await.map_err(broken)?;
         if body.len() < length {
-            let what = "connection: closed in the middle of an answer".to_owned();
+            let what = format!("{address} closed the connection in the middle of a response");
             return Err(Failure::Unreachable(what));
         }
         decode::<R>(Bytes::from(body), version, id)
+            .map_err(|why| Failure::Unreachable(format!("invalid response from {address}: {why}")))
     }
+}
+
+/// Describes an I/O error during the request with correlation ID `id`.
+fn connection_lost(address: &str, id: i32, error: &io::Error) -> Failure {
+    let closed = matches!(
+        error.kind(),
+        ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe
+    );
+    Failure::Unreachable(match (closed, id) {
+        // A SASL listener responds to ApiVersions and closes the connection on the next request.
+        (true, 0 | 1) => format!(
+            "{address} closed the connection. It may require SASL, which this CLI does not support"
+        ),
+        (true, _) => format!("{address} closed the connection"),
+        (false, _) => format!("connection to {address} failed: {error}"),
+    })
 }
 
 fn encode<R: Request>(request: &R, version: i16, id: i32) -> Result<Bytes, Failure> {
@@ -446,19 +475,19 @@ fn encode<R: Request>(request: &R, version: i16, id: i32) -> Result<Bytes, Failu
     header
         .encode(&mut frame, R::header_version(version))
         .and_then(|()| request.encode(&mut frame, version))
-        .map_err(|error| Failure::Usage(format!("request: {error}")))?;
+        .map_err(|error| Failure::Usage(format!("failed to encode the request: {error}")))?;
     let length = u32::try_from(frame.len() - 4)
         .map_err(|_| Failure::Usage("the request is too large".to_owned()))?;
     frame[..4].copy_from_slice(&length.to_be_bytes());
     Ok(frame.freeze())
 }
 
-fn decode<R: Request>(mut body: Bytes, version: i16, id: i32) -> Result<R::Response, Failure> {
-    let strange = |what: String| Failure::Unreachable(format!("answer: {what}"));
+fn decode<R: Request>(mut body: Bytes, version: i16, id: i32) -> Result<R::Response, String> {
     let header = ResponseHeader::decode(&mut body, R::Response::header_version(version));
-    let header = header.map_err(|error| strange(error.to_string()))?;
+    let header = header.map_err(|error| error.to_string())?;
     if header.correlation_id != id {
-        return Err(strange(format!("to request {}", header.correlation_id)));
+        let found = header.correlation_id;
+        return Err(format!("expected correlation ID {id}, got {found}"));
     }
-    R::Response::decode(&mut body, version).map_err(|error| strange(error.to_string()))
+    R::Response::decode(&mut body, version).map_err(|error| error.to_string())
 }

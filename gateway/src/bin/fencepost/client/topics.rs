@@ -143,7 +143,7 @@ impl Cluster {
         let held = self.partitions.get(place);
         let held = held.ok_or_else(|| match self.of(topic).last() {
             Some(((_, last), _)) => Failure::Refused(format!(
-                "topic {topic} has no partition {partition}: it has 0 to {last}"
+                "topic {topic} has no partition {partition}; its partitions are 0 to {last}"
             )),
             None => Failure::Refused(format!("topic {topic} has no partition {partition}")),
         })?;

@@ -17,7 +17,7 @@ use crate::serve::logging;
 pub(crate) struct CheckConfig {
     #[command(flatten)]
     sources: Sources,
-    /// How the outcome is printed
+    /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: Format,
 }
@@ -25,7 +25,7 @@ pub(crate) struct CheckConfig {
 /// Arguments of `fencepost config`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Configuration {
-    /// How the outcome is printed
+    /// Output format
     #[arg(long, global = true, value_enum, default_value_t)]
     format: Format,
     #[command(subcommand)]
@@ -34,9 +34,9 @@ pub(crate) struct Configuration {
 
 #[derive(Debug, Clone, Subcommand)]
 enum Verb {
-    /// Every key with its value and where that comes from
+    /// Print every supported key with its value and origin
     Dump(Dump),
-    /// What a key means, what it may be and what it is
+    /// Show a key's description, valid values, default and current value
     Explain(Explain),
 }
 
@@ -44,14 +44,14 @@ enum Verb {
 struct Dump {
     #[command(flatten)]
     sources: Sources,
-    /// Only keys that are not at their defaults
+    /// Show only keys that are set explicitly
     #[arg(long)]
     given: bool,
 }
 
 #[derive(Debug, Clone, Args)]
 struct Explain {
-    /// The key, or one of its other names
+    /// Configuration key, or one of its aliases
     key: String,
     #[command(flatten)]
     sources: Sources,
@@ -98,7 +98,7 @@ impl Row for Given {
     }
 }
 
-const NOTHING_GIVEN: &str = "no key is given: all are at their defaults\n";
+const NOTHING_GIVEN: &str = "no keys are set; all have their default values\n";
 
 /// What every key that was given does, and what is wrong.
 pub(crate) fn check(sources: &Sources, format: Format) -> Result<String, Failure> {
@@ -283,7 +283,7 @@ fn used(key: &Key, settings: &Settings) -> Explained {
 
 fn unknown(name: &str) -> Failure {
     let hint = if topic_config::keys::find(name).is_some() {
-        "; it is a config of topics: fencepost topic configs".to_owned()
+        " (it is a topic config; see `fencepost topic configs`)".to_owned()
     } else {
         String::new()
     };
@@ -304,7 +304,7 @@ impl Explained {
             ("default", self.default.and_then(filled)),
             ("value", self.value.as_deref().and_then(filled)),
             ("origin", self.origin.as_deref()),
-            ("also", filled(&aliases)),
+            ("aliases", filled(&aliases)),
         ];
         for (name, fact) in facts {
             if let Some(fact) = fact {

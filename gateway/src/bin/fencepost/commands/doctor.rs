@@ -30,17 +30,17 @@ const SKEW_MAX_MS: i64 = 2_000;
 /// Arguments of `fencepost doctor`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Doctor {
-    /// A broker of the cluster, as clients are given it
+    /// Bootstrap address that the clients use
     #[arg(value_name = "HOST:PORT", default_value = "127.0.0.1:9092")]
     address: String,
-    /// The admin port of a fencepost: its checks of store and volume, and its clock, are looked at
-    /// too
+    /// Fencepost admin address; also run the broker's readiness checks and compare its clock with
+    /// this host's
     #[arg(long, value_name = "HOST:PORT")]
     admin: Option<String>,
-    /// How long each answer may take, in milliseconds
+    /// Time to wait for each response, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 5_000)]
     timeout: u64,
-    /// How the outcome is printed
+    /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: Format,
 }
@@ -125,7 +125,7 @@ impl Doctor {
         let versions = match client.versions(address).await {
             Ok(versions) => versions,
             Err(failure) => {
-                let advice = "is this a Kafka listener, and one without TLS?";
+                let advice = "check that this is a Kafka listener without TLS";
                 findings.put(
                     "api versions",
                     State::Failed,
@@ -137,12 +137,12 @@ impl Doctor {
         };
         let lacks = NEEDED.iter().filter(|(key, _)| !versions.contains_key(key));
         let lacks: Vec<&str> = lacks.map(|(_, name)| *name).collect();
-        let found = format!("{} apis", versions.len());
+        let found = format!("{} APIs supported", versions.len());
         if lacks.is_empty() {
             findings.ok("api versions", found);
         } else {
-            let found = format!("{found}, not {}", lacks.join(", "));
-            let advice = "is this a listener for clients?";
+            let found = format!("{found}; missing {}", lacks.join(", "));
+            let advice = "check that this is a client listener, not a controller listener";
             findings.put("api versions", State::Failed, found, Some(advice));
         }
         let metadata = match metadata(&mut client).await {
@@ -167,7 +167,7 @@ impl Doctor {
             let check = format!("broker {id}");
             let address = format!("{}:{}", broker.host.as_str(), broker.port);
             if let Some(other) = told.insert(address.clone(), id) {
-                let found = format!("{address} is told for broker {other} too");
+                let found = format!("{address} is also advertised by broker {other}");
                 findings.put(&check, State::Failed, found, Some(ADVERTISED));
                 continue;
             }
@@ -175,20 +175,20 @@ impl Doctor {
             let (state, found, advice) = match self::metadata(&mut client).await {
                 Err(failure) => (
                     State::Failed,
-                    format!("clients are told {address}: {failure}"),
+                    format!("advertised address {address} is unusable: {failure}"),
                     Some(ADVERTISED),
                 ),
                 Ok(there) if there.cluster_id != metadata.cluster_id => {
                     let other = there.cluster_id.as_ref().map(ToString::to_string);
-                    let found = format!("{address} is cluster {}", or_dash(other));
+                    let found = format!("{address} belongs to another cluster, {}", or_dash(other));
                     (State::Failed, found, Some(ADVERTISED))
                 }
                 Ok(_) if !named_loopback && is_loopback(&address).await => (
                     State::Failed,
-                    format!("clients are told {address}, which is each client's own host"),
+                    format!("advertises {address}, which only local clients can reach"),
                     Some(ADVERTISED),
                 ),
-                Ok(_) => (State::Ok, format!("answers at {address}"), None),
+                Ok(_) => (State::Ok, format!("responds at {address}"), None),
             };
             findings.put(&check, state, found, advice);
         }
@@ -203,7 +203,7 @@ impl Doctor {
                 }
             }
             Err(failure) => {
-                let advice = "is admin.listen bound on an address that is reached from here?";
+                let advice = "check that the admin.listen address is reachable from this host";
                 findings.put("admin", State::Failed, failure.to_string(), Some(advice));
                 return;
             }
@@ -222,7 +222,7 @@ impl Doctor {
         let skew_ms = skew(asked_ms, date_ms, clock.wall_ms());
         let found = format!("differs from this host's by about {} s", skew_ms / 1_000);
         if skew_ms.abs() > SKEW_MAX_MS {
-            let advice = "set both clocks: timestamps and retention go by them";
+            let advice = "synchronize the clocks; timestamps and retention depend on them";
             findings.put("clock", State::Degraded, found, Some(advice));
         } else {
             findings.ok("clock", found);
@@ -238,7 +238,7 @@ fn skew(asked_ms: i64, date_ms: i64, answered_ms: i64) -> i64 {
     behind + ahead
 }
 
-const ADVERTISED: &str = "set advertised.listeners to what clients can reach";
+const ADVERTISED: &str = "set advertised.listeners to an address that clients can reach";
 
 /// Resolves and connects.
 async fn reach(address: &str, patience: Duration, findings: &mut Findings) -> Result<(), Failure> {
@@ -246,35 +246,36 @@ async fn reach(address: &str, patience: Duration, findings: &mut Findings) -> Re
     let resolved = tokio::select! {
         biased;
         found = lookup_host(address) => found.map_err(|error| error.to_string()),
-        () = clock.sleep(patience) => Err("no answer from the resolver".to_owned()),
+        () = clock.sleep(patience) => Err("name resolution timed out".to_owned()),
     };
     let resolved: BTreeSet<SocketAddr> = match resolved {
         Ok(found) => found.collect(),
         Err(error) => {
-            let found = format!("{address}: {error}");
-            let advice = "allowed is HOST:PORT, with a name that is known here";
+            let found = format!("failed to resolve {address}: {error}");
+            let advice = "use HOST:PORT, with a host name that resolves on this host";
             findings.put("resolve", State::Failed, &found, Some(advice));
             return Err(Failure::Unreachable(found));
         }
     };
     let shown: Vec<String> = resolved.iter().map(ToString::to_string).collect();
-    findings.ok("resolve", format!("{address} is {}", shown.join(", ")));
-    let mut last = format!("{address} has no address");
+    let shown = shown.join(", ");
+    findings.ok("resolve", format!("{address} resolves to {shown}"));
+    let mut last = format!("{address} resolves to no IP address");
     for at in &resolved {
         let connected = tokio::select! {
             biased;
             stream = TcpStream::connect(at) => stream.map_err(|error| error.to_string()),
-            () = clock.sleep(patience) => Err(format!("no answer within {patience:?}")),
+            () = clock.sleep(patience) => Err(format!("no response within {patience:?}")),
         };
         match connected {
             Ok(_) => {
-                findings.ok("connect", format!("{at} accepts"));
+                findings.ok("connect", format!("connected to {at}"));
                 return Ok(());
             }
-            Err(error) => last = format!("{at}: {error}"),
+            Err(error) => last = format!("cannot connect to {at}: {error}"),
         }
     }
-    let advice = "does a broker run there, and does a firewall let it be reached?";
+    let advice = "check that the broker is running and that no firewall blocks the port";
     findings.put("connect", State::Failed, &last, Some(advice));
     Err(Failure::Unreachable(last))
 }
@@ -296,7 +297,7 @@ fn describe(metadata: &MetadataResponse, findings: &mut Findings) {
         metadata.controller_id.0
     );
     if metadata.brokers.is_empty() {
-        let advice = "the broker knows no other and not itself: is it still starting?";
+        let advice = "the metadata lists no brokers; the broker may still be starting";
         findings.put("metadata", State::Failed, found, Some(advice));
     } else {
         findings.ok("metadata", found);
@@ -313,11 +314,11 @@ fn look_at_topics(metadata: &MetadataResponse, findings: &mut Findings) {
     if ill.is_empty() {
         findings.ok(
             "topics",
-            format!("{}, all with leaders", metadata.topics.len()),
+            format!("{} found; every partition has a leader", metadata.topics.len()),
         );
     } else {
-        let found = format!("without a leader or damaged: {}", ill.join(", "));
-        let advice = "fencepost topic partitions, and /readyz?verbose of the admin port";
+        let found = format!("topics with an error or without a leader: {}", ill.join(", "));
+        let advice = "run `fencepost topic partitions` and `fencepost health --ready`";
         findings.put("topics", State::Degraded, found, Some(advice));
     }
 }

@@ -12,17 +12,17 @@ use crate::output::{Failure, Format, Row, help, or_dash, render};
 /// Arguments of `fencepost health`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Health {
-    /// Whether it can serve clients, and what is not as it should be; without, only whether it
-    /// makes progress
+    /// Check readiness (the broker can serve clients) and list each check. The default is liveness
+    /// (the broker is making progress)
     #[arg(long)]
     ready: bool,
-    /// The admin port [default: FENCEPOST_ADMIN_LISTEN, else 127.0.0.1:9644]
+    /// Admin API address [default: FENCEPOST_ADMIN_LISTEN, otherwise 127.0.0.1:9644]
     #[arg(long, value_name = "HOST:PORT")]
     admin: Option<String>,
-    /// How long to wait for an answer, in milliseconds
+    /// Time to wait for a response, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 10_000)]
     timeout: u64,
-    /// How the outcome is printed
+    /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: Format,
 }
@@ -158,7 +158,7 @@ fn detail(answer: &Answer) -> String {
 fn foreign(address: &str, answer: &Answer) -> Failure {
     let status = answer.status;
     Failure::Refused(format!(
-        "{address} answers {status}: is this the admin port of a fencepost?"
+        "{address} returned HTTP status {status}; check that it is a Fencepost admin port"
     ))
 }
 

@@ -48,12 +48,12 @@ pub(crate) fn unescape(text: &str) -> Result<Vec<u8>, String> {
                 let byte = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
                 chars.next();
                 chars.next();
-                byte.ok_or_else(|| "\\x takes two hexadecimal digits".to_owned())?
+                byte.ok_or_else(|| "\\x must be followed by two hexadecimal digits".to_owned())?
             }
             other => {
                 let what = other.map_or_else(String::new, String::from);
                 return Err(format!(
-                    "\\{what} means nothing: allowed are \\n \\r \\t \\0 \\\\ \\xNN"
+                    "unknown escape \\{what}; use one of \\n \\r \\t \\0 \\\\ \\xNN"
                 ));
             }
         };
@@ -74,7 +74,7 @@ impl std::str::FromStr for Delimiter {
     fn from_str(text: &str) -> Result<Self, String> {
         let bytes = unescape(text)?;
         if bytes.is_empty() {
-            return Err("allowed is at least one byte".to_owned());
+            return Err("must not be empty".to_owned());
         }
         Ok(Self(bytes))
     }

@@ -18,18 +18,18 @@ use serde_saphyr::DoubleQuoted;
 /// How a command prints what it found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub(crate) enum Format {
-    /// Columns for people.
+    /// Aligned columns.
     #[default]
     Table,
-    /// The same with further columns, where there are some.
+    /// A table with extra columns, if the command has any.
     Wide,
     /// One JSON document.
     Json,
-    /// One JSON document a line.
+    /// One JSON object per line.
     Jsonl,
     /// YAML.
     Yaml,
-    /// Nothing is done: what there is in the other formats.
+    /// List the output fields and exit.
     Help,
 }
 
@@ -98,8 +98,26 @@ impl Failure {
 pub(crate) fn check(code: i16, what: impl FnOnce() -> String) -> Result<(), Failure> {
     match ResponseError::try_from_code(code) {
         None => Ok(()),
-        Some(error) => Err(Failure::Refused(format!("{}: {error} ({code})", what()))),
+        Some(error) => {
+            let name = error_name(error);
+            Err(Failure::Refused(format!("{}: {name} ({code})", what())))
+        }
     }
+}
+
+/// Kafka's name for an error, such as `UNKNOWN_MEMBER_ID`.
+fn error_name(error: ResponseError) -> String {
+    if matches!(error, ResponseError::Unknown(_)) {
+        return "unknown error code".to_owned();
+    }
+    let mut name = String::new();
+    for c in error.to_string().chars() {
+        if c.is_ascii_uppercase() && !name.is_empty() {
+            name.push('_');
+        }
+        name.push(c.to_ascii_uppercase());
+    }
+    name
 }
 
 /// The same with what the broker says about it.
@@ -154,7 +172,7 @@ pub(crate) fn render<R: Row>(rows: &[R], format: Format) -> Result<String, Failu
 pub(crate) fn help<R: Row>() -> Result<String, Failure> {
     let row = serde_json::to_value(R::default());
     let row = row.map_err(|error| Failure::Refused(error.to_string()))?;
-    let mut text = schema("json, yaml: a list of rows; jsonl: a row a line", &row);
+    let mut text = schema("json, yaml: a list of rows; jsonl: one row per line", &row);
     let (columns, more) = (R::HEADINGS.join(" "), R::WIDE.join(" "));
     text.extend(["table: ", &columns, "\n"]);
     if !more.is_empty() {
@@ -170,11 +188,11 @@ pub(crate) fn schema(what: &str, of: &Value) -> String {
     for (name, value) in fields {
         let kind = match value {
             Value::Null => "may be null",
-            Value::Bool(_) => "true or false",
+            Value::Bool(_) => "boolean",
             Value::Number(_) => "number",
-            Value::String(_) => "text",
+            Value::String(_) => "string",
             Value::Array(_) => "list",
-            Value::Object(_) => "values by name",
+            Value::Object(_) => "object",
         };
         text.extend(["  ", name, ": ", kind, "\n"]);
     }
@@ -299,7 +317,7 @@ pub(crate) fn finish(outcome: Result<String, Failure>) -> ExitCode {
         // Whoever read the output has seen enough.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
         Err(error) => {
-            complain(&format!("standard output: {error}"));
+            complain(&format!("failed to write to standard output: {error}"));
             ExitCode::FAILURE
         }
     }
@@ -390,8 +408,8 @@ mod tests {
         let wide = render(&rows[..1], Format::Wide).unwrap();
         assert_eq!(wide, "NAME    NONE\na: \"b\"  -\n");
         let help = render(&none, Format::Help).unwrap();
-        let expected = "json, yaml: a list of rows; jsonl: a row a line\n  empty: list\n  \
-                        list: list\n  name: text\n  none: may be null\n\
+        let expected = "json, yaml: a list of rows; jsonl: one row per line\n  empty: list\n  \
+                        list: list\n  name: string\n  none: may be null\n\
                         table: NAME\nwide: NAME NONE\n";
         assert_eq!(help, expected);
     }
@@ -416,7 +434,8 @@ mod tests {
     fn codes_become_words() {
         assert_eq!(check(0, String::new), Ok(()));
         let refused = check(25, || "group g".to_owned()).unwrap_err();
-        assert!(refused.to_string().starts_with("group g: "), "{refused}");
-        assert!(refused.to_string().ends_with("(25)"), "{refused}");
+        assert_eq!(refused.to_string(), "group g: UNKNOWN_MEMBER_ID (25)");
+        let unknown = check(9999, || "group g".to_owned()).unwrap_err();
+        assert_eq!(unknown.to_string(), "group g: unknown error code (9999)");
     }
 }

@@ -40,9 +40,9 @@ pub(crate) fn show(config: &Config, addresses: &Addresses) {
 
 fn text(config: &Config, addresses: &Addresses) -> String {
     let durability = match config.durability() {
-        "fsync" => "an acknowledged batch is on the disk (flush.policy=fsync)",
-        "os" => "an acknowledged batch survives the process, not power loss (flush.policy=os)",
-        _ => "nothing outlives this process",
+        "fsync" => "records are synced to disk before they are acknowledged (flush.policy=fsync)",
+        "os" => "acknowledged records survive a process crash, not power loss (flush.policy=os)",
+        _ => "none: all data is lost when this process exits",
     };
     let place = match &config.store {
         StoreKind::Sled => format!("sled: in {}", config.data_dir.display()),
@@ -55,7 +55,7 @@ fn text(config: &Config, addresses: &Addresses) -> String {
     );
     for (name, told) in &addresses.listeners {
         // Writing to a string cannot fail.
-        let line = writeln!(text, "  {name:<11} clients are told {told}");
+        let line = writeln!(text, "  {name:<11} advertised as {told}");
         line.unwrap_or_default();
     }
     let first = config.listeners.first().map(|listener| &listener.name);

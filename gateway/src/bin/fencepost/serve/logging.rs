@@ -34,10 +34,10 @@ pub(crate) fn filter(config: &Config, settings: &Settings) -> Result<EnvFilter, 
     let mut alone = words.filter(|word| !word.is_empty() && !word.contains(['=', '[', ':']));
     if let Some(word) = alone.find(|word| word.parse::<LevelFilter>().is_err()) {
         let levels = "off, error, warn, info, debug or trace, or target=level";
-        return Err(refuse(format!("{levels}; {word:?} is none")));
+        return Err(refuse(format!("{levels}; {word:?} is not a log level")));
     }
     EnvFilter::try_new(with_current_paths(&config.log_filter))
-        .map_err(|error| refuse(format!("a filter; {error}")))
+        .map_err(|error| refuse(format!("a valid log filter ({error})")))
 }
 
 /// Starts logging. To be called once.

@@ -62,7 +62,7 @@ fn serve(config: Config, print_addresses: bool) -> ExitCode {
             code
         }
         Err(error) => {
-            tracing::error!(%error, "cannot start the workers");
+            tracing::error!(%error, "failed to start the async runtime");
             ExitCode::from(FAILED)
         }
     }
@@ -76,7 +76,7 @@ fn open_as_many_files_as_allowed() {
     let raise = |current| setrlimit(Resource::Nofile, Rlimit { current, ..limit });
     let fallback = limit.current.map(|current| current.max(FALLBACK));
     if let Err(error) = raise(limit.maximum).or_else(|_| raise(fallback)) {
-        tracing::debug!(%error, "the limit of open files stays as it is");
+        tracing::debug!(%error, "failed to raise the open file limit");
     }
 }
 
@@ -85,36 +85,36 @@ async fn run_gateway(config: Config, print_addresses: bool) -> ExitCode {
     let mut signals = match BrokerSignals::new() {
         Ok(signals) => signals,
         Err(error) => {
-            tracing::error!(%error, "cannot wait for signals");
+            tracing::error!(%error, "failed to install signal handlers");
             return ExitCode::from(FAILED);
         }
     };
     let started = tokio::select! {
         started = Gateway::start(config) => started,
         name = signals.stop(None) => {
-            tracing::info!(signal = name, "stopped while starting");
+            tracing::info!(signal = name, "stopped during startup");
             return ExitCode::SUCCESS;
         }
     };
     let gateway = match started {
         Ok(gateway) => gateway,
         Err(error) => {
-            tracing::error!(%error, "the broker did not start");
+            tracing::error!(%error, "failed to start the broker");
             return ExitCode::from(FAILED);
         }
     };
     banner::show(gateway.config(), gateway.addresses());
     if print_addresses && let Err(error) = print(gateway.addresses()) {
-        tracing::error!(%error, "cannot print the addresses");
+        tracing::error!(%error, "failed to print the addresses");
         return ExitCode::from(FAILED);
     }
     let code = tokio::select! {
         name = signals.stop(Some(&gateway)) => {
-            tracing::info!(signal = name, "stopping; once more stops at once");
+            tracing::info!(signal = name, "shutting down; signal again to exit immediately");
             ExitCode::SUCCESS
         }
         () = gateway.fenced() => {
-            tracing::error!("another process of this broker has taken over; stopping");
+            tracing::error!("another process with this broker ID has taken over; shutting down");
             ExitCode::from(FAILED)
         }
     };
@@ -124,7 +124,7 @@ async fn run_gateway(config: Config, print_addresses: bool) -> ExitCode {
             code
         }
         name = signals.stop(None) => {
-            tracing::warn!(signal = name, "stopped at once");
+            tracing::warn!(signal = name, "exiting without completing the shutdown");
             ExitCode::from(FAILED)
         }
     }
@@ -152,8 +152,8 @@ impl BrokerSignals {
             tokio::select! {
                 name = self.ending.next() => return name,
                 _ = self.hang_up.recv() => {
-                    let why = "the configuration is read at the start alone";
-                    tracing::warn!(signal = "SIGHUP", "nothing is reloaded: {why}");
+                    let why = "restart the broker to apply configuration changes";
+                    tracing::warn!(signal = "SIGHUP", "reloading is not supported; {why}");
                 }
                 _ = self.user1.recv() => summarize(gateway),
             }
@@ -164,7 +164,7 @@ impl BrokerSignals {
 /// One line about what the broker is doing.
 fn summarize(gateway: Option<&Gateway>) {
     let Some(gateway) = gateway else {
-        tracing::info!("state: the broker starts or stops");
+        tracing::info!("state: the broker is starting or shutting down");
         return;
     };
     let condition = gateway.broker().condition();

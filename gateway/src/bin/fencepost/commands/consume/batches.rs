@@ -90,12 +90,12 @@ pub(super) fn read(
         if header.magic != 2 {
             let magic = header.magic;
             return Err(format!(
-                "offset {offset}: message format v{magic} is not read"
+                "offset {offset}: message format v{magic} is not supported"
             ));
         }
         // The last batch of an answer may be cut off.
         let len = header.total_len().filter(|len| *len >= HEADER_LEN);
-        let len = len.ok_or_else(|| format!("offset {offset}: its length makes no sense"))?;
+        let len = len.ok_or_else(|| format!("offset {offset}: invalid batch length"))?;
         if len > rest.len() {
             break;
         }

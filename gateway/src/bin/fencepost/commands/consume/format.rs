@@ -9,9 +9,10 @@ use super::batches::Seen;
 use crate::output::bytes::{hex, put, unescape};
 
 /// Tokens of a format, and what they print.
-pub(super) const TOKENS: &str = "%s value, %S its length, %R its length in four bytes, %k key, %K \
-    its length, %T timestamp, %h headers, %t topic, %p partition, %o offset, %P producer id, %E \
-    its epoch, %q sequence, %x transaction (none, committed, aborted, pending), %% a percent sign";
+pub(super) const TOKENS: &str = "%s value, %S value length, %R value length as 4 bytes, %k key, \
+    %K key length, %T timestamp, %h headers, %t topic, %p partition, %o offset, %P producer ID, \
+    %E producer epoch, %q sequence, %x transaction status (none, committed, aborted, pending), \
+    %% a percent sign";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Part {
@@ -85,14 +86,14 @@ impl FromStr for Parts {
                 Some('%') => Part::Text(b"%".to_vec()),
                 other => {
                     let what = other.map_or_else(String::new, String::from);
-                    return Err(format!("%{what} means nothing: allowed are {TOKENS}"));
+                    return Err(format!("unknown token %{what}; use one of {TOKENS}"));
                 }
             });
             rest = chars.as_str();
         }
         if !prints {
             return Err(format!(
-                "nothing of the record is printed: allowed are json, and text with {TOKENS}"
+                "must be json or contain at least one record field: {TOKENS}"
             ));
         }
         parts.push(Part::Text(unescape(rest)?));
@@ -261,10 +262,10 @@ mod tests {
     #[test]
     fn formats_that_print_nothing_or_something_unknown_are_refused() {
         for (wrong, says) in [
-            ("table", "nothing of the record"),
-            ("%s %z", "%z means nothing"),
-            ("%s%", "% means nothing"),
-            ("%s\\q", "\\q means nothing"),
+            ("table", "at least one record field"),
+            ("%s %z", "unknown token %z;"),
+            ("%s%", "unknown token %;"),
+            ("%s\\q", "unknown escape \\q;"),
         ] {
             let error = wrong.parse::<Layout>().unwrap_err();
             assert!(error.contains(says), "{wrong}: {error}");

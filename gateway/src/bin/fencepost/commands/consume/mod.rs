@@ -31,13 +31,13 @@ const TXN_FORMAT: &str = "%t-%p@%o producer %P epoch %E sequence %q %x: %s\\n";
 pub(crate) struct Consume {
     #[command(flatten)]
     connect: Connect,
-    /// The topic
+    /// Topic name
     topic: String,
-    /// Only this partition; can be repeated [default: all]
+    /// Read only this partition; can be repeated [default: all]
     #[arg(short, long = "partition", value_name = "N")]
     partitions: Vec<i32>,
-    /// Where to start: beginning, end, an offset, -N for the last N, s@MS for a time; and, given
-    /// once more, where to stop: e@MS [default: beginning]
+    /// Start position: beginning, end, an offset, -N (N before the end) or s@MS (a timestamp in
+    /// milliseconds). Add -o e@MS to stop at a timestamp [default: beginning]
     #[arg(
         short,
         long = "offset",
@@ -45,33 +45,35 @@ pub(crate) struct Consume {
         allow_hyphen_values = true
     )]
     offsets: Vec<Bound>,
-    /// Exit behind the last record that is there at the start
+    /// Exit after reaching the end offsets seen at startup
     #[arg(short, long)]
     exit: bool,
-    /// Exit after so many records
+    /// Exit after printing N records
     #[arg(short, long, value_name = "N")]
     count: Option<u64>,
-    /// How a record is printed: json, or text with %s value, %k key, %h headers, %t topic,
-    /// %p partition, %o offset, %T timestamp, %S and %K lengths, %P producer id, %E epoch,
-    /// %q sequence, %x transaction [default: %s\n]
+    /// Output format: json, or a format string with %s value, %k key, %h headers, %t topic, %p
+    /// partition, %o offset, %T timestamp, %S value length, %R value length as 4 big-endian bytes,
+    /// %K key length, %P producer ID, %E producer epoch, %q sequence, %x transaction status
+    /// [default: %s\n]
     #[arg(short, long, value_name = "FORMAT", conflicts_with_all = ["key_delimiter", "delimiter"])]
     format: Option<Layout>,
-    /// The same as --format json
+    /// Same as --format json
     #[arg(short = 'J', long, conflicts_with = "format")]
     json: bool,
-    /// Print keys, with this behind them
+    /// Print each record's key before its value, separated by this delimiter
     #[arg(short = 'K', long, value_name = "DELIM")]
     key_delimiter: Option<Delimiter>,
-    /// What is printed behind every record [default: \n]
+    /// Delimiter printed after each record [default: \n]
     #[arg(short = 'D', long, value_name = "DELIM")]
     delimiter: Option<Delimiter>,
     /// Print NULL for null keys and values
     #[arg(short = 'Z', long)]
     null: bool,
-    /// What is seen of transactions [default: read_committed; with --txn read_uncommitted]
+    /// Isolation level [default: read_committed, or read_uncommitted with --txn]
     #[arg(long, value_enum, value_name = "LEVEL")]
     isolation: Option<Isolation>,
-    /// Show markers and aborted records too, and what became of each transaction
+    /// Also print transaction markers and aborted records, and show the transaction status of each
+    /// record
     #[arg(long)]
     txn: bool,
 }
@@ -80,7 +82,7 @@ impl Consume {
     /// Runs the command.
     pub(crate) async fn run(self) -> Result<String, Failure> {
         let mut signals = Signals::new()
-            .map_err(|error| Failure::Refused(format!("cannot wait for signals: {error}")))?;
+            .map_err(|error| Failure::Refused(format!("failed to handle signals: {error}")))?;
         let span = Span::new(&self.offsets, self.exit)?;
         let printer = self.printer()?;
         let mut client = Client::new(&self.connect);
@@ -161,7 +163,8 @@ const OUT_LEN: usize = 64 << 10;
 fn written(outcome: io::Result<()>) -> Result<(), Failure> {
     match outcome {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-            Err(Failure::Refused(format!("standard output: {error}")))
+            let why = format!("failed to write to standard output: {error}");
+            Err(Failure::Refused(why))
         }
         _ => Ok(()),
     }

@@ -27,13 +27,13 @@ pub(super) enum Bound {
 
 /// What a bound may be.
 pub(super) const BOUNDS: &str =
-    "beginning, end, an offset, -N for the last N, s@MS to start or e@MS to stop at a time";
+    "beginning, end, an offset, -N (N before the end), s@MS (start time) or e@MS (stop time)";
 
 impl FromStr for Bound {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let refuse = || format!("allowed are {BOUNDS}");
+        let refuse = || format!("must be {BOUNDS}");
         let number = |text: &str| match text.parse::<i64>() {
             Ok(number) if number >= 0 => Ok(number),
             _ => Err(refuse()),
@@ -81,7 +81,7 @@ impl Span {
         }
         if starts > 1 || ends > 1 {
             return Err(Failure::Usage(
-                "--offset: allowed are one to start at and one (e@MS) to stop at".to_owned(),
+                "--offset accepts at most one start position and one stop time (e@MS)".to_owned(),
             ));
         }
         Ok(span)
@@ -180,7 +180,7 @@ fn range(
 /// Why an offset can't be read.
 pub(super) fn outside(place: &Place, offset: i64, start: i64, end: i64) -> String {
     let (topic, partition) = place;
-    format!("{topic}-{partition} has no offset {offset}: it has {start} to {end}")
+    format!("offset {offset} is out of range for {topic}-{partition}: must be {start} to {end}")
 }
 
 #[cfg(test)]
@@ -246,7 +246,7 @@ mod tests {
         assert_eq!(of(Bound::At(20), None), Ok((20, i64::MAX)));
         for outside in [9, 21] {
             let error = of(Bound::At(outside), None).unwrap_err();
-            assert!(error.to_string().ends_with("it has 10 to 20"), "{error}");
+            assert!(error.to_string().ends_with("must be 10 to 20"), "{error}");
         }
     }
 }

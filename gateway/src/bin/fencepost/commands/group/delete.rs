@@ -85,7 +85,7 @@ async fn delete(client: &mut Client, group: &str) -> Result<(), Failure> {
 /// Arguments of `fencepost group delete-offsets`.
 #[derive(Debug, Clone, Args)]
 pub(super) struct DeleteOffsets {
-    /// The group
+    /// Group ID
     group: String,
     #[command(flatten)]
     topics: Topics,
@@ -118,7 +118,7 @@ impl Row for DeletedOffset {
 impl DeleteOffsets {
     pub(super) async fn run(&self, client: &mut Client, format: Format) -> Result<String, Failure> {
         if self.topics.is_empty() {
-            return Err(Failure::Usage("--topic is needed".to_owned()));
+            return Err(Failure::Usage("--topic is required".to_owned()));
         }
         let wanted = self.topics.wanted()?;
         let topics = scope::topics(&wanted);

@@ -20,16 +20,16 @@ use crate::output::{Failure, Format, Row, help, render};
 pub(super) struct Describe {
     #[command(flatten)]
     groups: Chosen,
-    /// The offsets, which are shown when nothing else is asked for
+    /// Show committed offsets and lag (the default)
     #[arg(long, conflicts_with_all = ["members", "state"])]
     offsets: bool,
-    /// The members instead of the offsets
+    /// Show the members and their assignments
     #[arg(long, conflicts_with = "state")]
     members: bool,
-    /// The state instead of the offsets
+    /// Show the group's state and coordinator
     #[arg(long)]
     state: bool,
-    /// More columns: the leader epochs of offsets
+    /// Also show the leader epoch of each committed offset
     #[arg(long)]
     verbose: bool,
 }

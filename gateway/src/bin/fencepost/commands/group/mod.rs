@@ -40,7 +40,7 @@ const TYPES: &[&str] = &["classic", "consumer", "share", "streams"];
 pub(crate) struct Group {
     #[command(flatten)]
     connect: Connect,
-    /// How the outcome is printed
+    /// Output format
     #[arg(long, global = true, value_enum, default_value_t)]
     format: Format,
     #[command(subcommand)]
@@ -49,25 +49,25 @@ pub(crate) struct Group {
 
 #[derive(Debug, Clone, Subcommand)]
 enum Verb {
-    /// Groups of the cluster, with their states
+    /// List groups and their states
     List(List),
-    /// Committed offsets, lag and members of groups
+    /// Show the committed offsets, lag, members or state of groups
     Describe(Describe),
     /// Delete groups that have no members
     Delete(Delete),
-    /// Delete committed offsets of topics that no member of the group is subscribed to
+    /// Delete a group's committed offsets for topics that none of its members subscribes to
     DeleteOffsets(DeleteOffsets),
-    /// Move the committed offsets of groups that have no members; shows what it would do, unless
-    /// --execute is given
+    /// Reset the committed offsets of groups that have no members, with the strategies of
+    /// kafka-consumer-groups. This is a dry run unless you pass --execute
     ResetOffsets(Reset),
 }
 
 #[derive(Debug, Clone, Args)]
 struct List {
-    /// Only groups in these states, separated by commas
+    /// List only groups in these states (comma-separated)
     #[arg(long, value_name = "STATE", value_delimiter = ',')]
     state: Vec<String>,
-    /// Only groups of these types (classic, consumer), separated by commas
+    /// List only groups of these types, such as classic or consumer (comma-separated)
     #[arg(long = "type", value_name = "TYPE", value_delimiter = ',')]
     types: Vec<String>,
 }
@@ -164,9 +164,13 @@ async fn list(
             )
             .await?;
         if let Some(flag) = unsupported {
-            return Err(Failure::Refused(format!("{broker} cannot filter: {flag}")));
+            return Err(Failure::Refused(format!(
+                "{broker} does not support {flag}"
+            )));
         }
-        check(answer.error_code, || format!("groups of {broker}"))?;
+        check(answer.error_code, || {
+            format!("failed to list groups on {broker}")
+        })?;
         rows.extend(answer.groups.iter().map(|group| Listed {
             group: group.group_id.to_string(),
             state: group.group_state.to_string(),
@@ -180,14 +184,14 @@ async fn list(
 /// Groups that a verb is about.
 #[derive(Debug, Clone, Args)]
 struct Chosen {
-    /// The groups
+    /// Group IDs
     #[arg(
         value_name = "GROUP",
         required_unless_present = "all_groups",
         conflicts_with = "all_groups"
     )]
     groups: Vec<String>,
-    /// Every consumer group of the cluster
+    /// Select all consumer groups
     #[arg(long)]
     all_groups: bool,
 }
@@ -221,7 +225,8 @@ fn partly(output: String, failed: Option<Failure>) -> Result<String, Failure> {
 fn known(text: &str, words: &[&str]) -> Result<String, Failure> {
     let found = words.iter().find(|word| word.eq_ignore_ascii_case(text));
     let found = found.map(|word| (*word).to_owned());
-    found.ok_or_else(|| Failure::Usage(format!("{text}: not one of {}", words.join(", "))))
+    let words = words.join(", ");
+    found.ok_or_else(|| Failure::Usage(format!("invalid value '{text}': must be one of {words}")))
 }
 
 #[cfg(test)]

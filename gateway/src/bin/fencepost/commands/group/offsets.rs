@@ -34,7 +34,8 @@ pub(super) async fn describe(client: &mut Client, group: &str) -> Result<Describ
         .await?;
     let what = || format!("group {group}");
     let described = answer.groups.into_iter().next();
-    let described = described.ok_or_else(|| Failure::Refused(format!("{}: no answer", what())))?;
+    let missing = || Failure::Refused(format!("the response omits group {group}"));
+    let described = described.ok_or_else(missing)?;
     if described.error_code != NOT_FOUND {
         check(described.error_code, what)?;
     }

@@ -83,7 +83,7 @@ impl Plan {
                 .and_then(|at| at.read(row));
             let (group, place, offset) = read.ok_or_else(|| {
                 let row = row.fields.join(",");
-                format!("line {line}: {row:?} is not [GROUP,]TOPIC,PARTITION,OFFSET")
+                format!("line {line}: expected [GROUP,]TOPIC,PARTITION,OFFSET, found {row:?}")
             })?;
             if len > expected || (len < expected && header.is_none()) {
                 let first = first.line;
@@ -94,7 +94,7 @@ impl Plan {
             let other = plan.groups.entry(group).or_default().insert(place, offset);
             if let Some(other) = other.filter(|other| *other != offset) {
                 return Err(format!(
-                    "line {line}: an earlier row gives this partition offset {other}"
+                    "line {line}: an earlier row already sets this partition to offset {other}"
                 ));
             }
         }

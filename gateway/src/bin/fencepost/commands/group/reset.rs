@@ -26,18 +26,18 @@ const FILE_MIB_MAX: u64 = 256;
 pub(super) struct Reset {
     #[command(flatten)]
     groups: Chosen,
-    /// Only show what would be committed; what happens without --execute, too
+    /// Show the new offsets without committing them (the default)
     #[arg(long, conflicts_with = "execute")]
     dry_run: bool,
     /// Commit the new offsets
     #[arg(long)]
     execute: bool,
-    /// Print the plan as a file for --from-file instead
+    /// Print the new offsets as CSV, for use with --from-file
     #[arg(long)]
     export: bool,
     #[command(flatten)]
     topics: Topics,
-    /// Every partition for which the group has committed
+    /// Reset every partition for which the group has a committed offset
     #[arg(long, conflicts_with = "topics")]
     all_topics: bool,
     #[command(flatten)]
@@ -48,29 +48,29 @@ pub(super) struct Reset {
 #[derive(Debug, Clone, Args)]
 #[group(required = true, multiple = false)]
 struct Strategy {
-    /// To the start of each log
+    /// Reset to the earliest offset
     #[arg(long)]
     to_earliest: bool,
-    /// To the end of each log
+    /// Reset to the latest offset
     #[arg(long)]
     to_latest: bool,
-    /// To where it is; to the end of each log where nothing is committed
+    /// Reset to the committed offset, or to the latest offset if there is none
     #[arg(long)]
     to_current: bool,
-    /// To this offset
+    /// Reset to this offset
     #[arg(long, value_name = "OFFSET")]
     to_offset: Option<i64>,
-    /// By so many records, forward or (negative) back
+    /// Shift the committed offset by N; a negative N moves it back
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     shift_by: Option<i64>,
-    /// To the first record at or after a time: 2026-11-30T12:00:00.000, UTC unless it says another
+    /// Reset to the first record at or after this time, such as 2026-11-30T12:00:00 (default UTC)
     #[arg(long, value_name = "DATETIME")]
     to_datetime: Option<String>,
-    /// To the first record of the time so long ago, ISO 8601: P1DT2H
+    /// Reset to the first record no older than this ISO 8601 duration, such as P1DT2H
     #[arg(long, value_name = "DURATION")]
     by_duration: Option<String>,
-    /// To the offsets of a CSV file of rows TOPIC,PARTITION,OFFSET, or GROUP,TOPIC,PARTITION,OFFSET
-    /// for several groups
+    /// Reset to the offsets in a CSV file with rows TOPIC,PARTITION,OFFSET, or
+    /// GROUP,TOPIC,PARTITION,OFFSET for several groups
     #[arg(long, value_name = "FILE")]
     from_file: Option<PathBuf>,
 }
@@ -140,14 +140,14 @@ impl Reset {
         let target = self.strategy.target(client.now_ms())?;
         let listed = matches!(target, Target::Listed(_));
         if self.topics.is_empty() && !self.all_topics && !listed {
-            let what = "one of --topic and --all-topics is needed";
+            let what = "--topic or --all-topics is required";
             return Err(Failure::Usage(what.to_owned()));
         }
         let mut groups = self.groups.names(client).await?;
         let several = self.groups.all_groups || groups.len() > 1;
         if let Target::Listed(plan) = &target {
             if several && plan.is_of_one_group() {
-                let what = "--from-file: for several groups each line begins with its group";
+                let what = "--from-file: to reset several groups, each row must name its group";
                 return Err(Failure::Usage(what.to_owned()));
             }
             self.check_plan(client, plan, &mut groups).await?;
@@ -193,7 +193,7 @@ impl Reset {
         if self.groups.all_groups {
             for group in plan.groups().filter(|group| !groups.contains(group)) {
                 complain(&format!(
-                    "warning: group {group} does not exist; name it to create it"
+                    "warning: group {group} does not exist; pass it as an argument to create it"
                 ));
             }
             groups.retain(|group| !plan.of(group).is_empty());
@@ -228,7 +228,7 @@ impl Reset {
         let state = described.group_state.as_str();
         if !matches!(state, "Empty" | "Dead") {
             return Err(Failure::Refused(format!(
-                "group {group} is in state {state}: its offsets can be moved when it has no members"
+                "cannot reset offsets of group {group} in state {state}; stop its consumers first"
             )));
         }
         let committed = offsets::committed(client, group).await?;
@@ -247,8 +247,8 @@ impl Reset {
                 if let Some(asked) = asked.filter(|asked| *asked != offset) {
                     let (topic, partition) = place;
                     complain(&format!(
-                        "warning: offset {asked} is outside {topic}-{partition}; group {group} \
-                         gets {offset}"
+                        "warning: offset {asked} is out of range for {topic}-{partition}; using \
+                         {offset} for group {group}"
                     ));
                 }
                 moved.insert(place.clone(), offset);
@@ -351,7 +351,7 @@ fn before(now_ms: i64, text: &str) -> Result<i64, Failure> {
     let duration = span.to_duration(jiff::SpanRelativeTo::days_are_24_hours());
     let duration = duration.map_err(|error| refuse(error.to_string()))?;
     if duration.is_negative() {
-        return Err(refuse("it is negative".to_owned()));
+        return Err(refuse("must not be negative".to_owned()));
     }
     let ms = i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
     Ok(now_ms.saturating_sub(ms))
@@ -400,7 +400,7 @@ fn outcome(
 ) -> (Vec<Moved>, Option<Failure>) {
     let first = refused.and_then(|refused| refused.iter().next());
     let failed = first.and_then(|((topic, partition), code)| {
-        let what = || format!("commit of {topic}-{partition} for group {group}");
+        let what = || format!("failed to commit {topic}-{partition} for group {group}");
         check(*code, what).err()
     });
     let rows = moved.into_iter().map(|(place, new_offset)| Moved {

@@ -13,7 +13,7 @@ const ALL: i32 = -1;
 /// Topics, or some of their partitions.
 #[derive(Debug, Clone, Default, Args)]
 pub(super) struct Topics {
-    /// A topic, or some of its partitions; can be repeated
+    /// Topic, optionally with a list of partitions; can be repeated
     #[arg(long = "topic", value_name = "TOPIC[:P,P...]")]
     topics: Vec<String>,
 }
@@ -40,7 +40,7 @@ impl Topics {
             };
             for partition in partitions.split(',') {
                 let number: i32 = partition.parse().ok().filter(|p| *p >= 0).ok_or_else(|| {
-                    Failure::Usage(format!("--topic {text}: {partition} is no partition"))
+                    Failure::Usage(format!("--topic {text}: invalid partition {partition:?}"))
                 })?;
                 wanted.push((topic.to_owned(), number));
             }

@@ -87,7 +87,7 @@ async fn read(
                 splitter.push(buffer.get(..len).unwrap_or_default())
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            Err(error) => Err(format!("input: {error}")),
+            Err(error) => Err(format!("failed to read the input: {error}")),
         };
         let failed = part.is_err();
         let is_empty = part.as_ref().is_ok_and(Vec::is_empty);
@@ -143,7 +143,7 @@ impl Splitter {
         }
         if self.rest.len() > RECORD_LEN_MAX {
             return Err(format!(
-                "input: a record of more than {RECORD_LEN_MAX} bytes: does it end with {:?}?",
+                "an input record exceeds {RECORD_LEN_MAX} bytes; check that records end with {:?}",
                 String::from_utf8_lossy(&self.delimiter)
             ));
         }

@@ -40,44 +40,44 @@ const PENDING_LEN: usize = 4 << 20;
 pub(crate) struct Produce {
     #[command(flatten)]
     connect: Connect,
-    /// How the outcome is printed
+    /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: Format,
-    /// The topic
+    /// Topic name
     topic: String,
-    /// To this partition [default: by key, or any]
+    /// Write to this partition [default: chosen by key hash; any partition if there is no key]
     #[arg(short, long, value_name = "N")]
     partition: Option<i32>,
-    /// The key of every record that has none of its own
+    /// Key for records that have no key in the input
     #[arg(short, long)]
     key: Option<String>,
-    /// What stands between the key and the value of a record
+    /// Delimiter between the key and the value in the input
     #[arg(short = 'K', long, value_name = "DELIM")]
     key_delimiter: Option<Delimiter>,
-    /// What ends each record [default: \n]. A carriage return before it stays in the record (use
-    /// '\r\n' for Windows files), and an empty line is an empty record
+    /// Delimiter that ends each record [default: \n]. A carriage return before it stays in the
+    /// record (use '\r\n' for Windows files), and an empty line is an empty record
     #[arg(short = 'D', long, value_name = "DELIM")]
     delimiter: Option<Delimiter>,
-    /// A header of every record, without = one that is null; can be repeated
+    /// Add a header to every record; NAME alone gives a null value; can be repeated
     #[arg(short = 'H', long = "header", value_name = "NAME=VALUE", value_parser = header)]
     headers: Vec<Header>,
-    /// Empty values and keys are null
+    /// Send empty keys and values as null
     #[arg(short = 'Z', long)]
     null: bool,
-    /// Only the first records of the input
+    /// Exit after writing N records
     #[arg(short, long, value_name = "N")]
     count: Option<u64>,
     /// Read records from this file instead of standard input
     #[arg(short = 'l', long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Print nothing
+    /// Do not print the summary of written records
     #[arg(short, long)]
     quiet: bool,
-    /// All records in one transaction of this id: committed at the end of the input, aborted if
-    /// anything goes wrong
+    /// Write all records in one transaction with this transactional ID. It is committed at the end
+    /// of the input and aborted on an error or interrupt
     #[arg(long, value_name = "ID")]
     txn: Option<String>,
-    /// The transaction's timeout, in milliseconds
+    /// Transaction timeout, in milliseconds
     #[arg(
         long,
         value_name = "MS",
@@ -134,12 +134,13 @@ impl Produce {
             return help::<Written>();
         }
         let signals = Signals::new()
-            .map_err(|error| Failure::Refused(format!("cannot wait for signals: {error}")))?;
+            .map_err(|error| Failure::Refused(format!("failed to handle signals: {error}")))?;
         let source: Box<dyn Read + Send> = match &self.file {
             None => Box::new(io::stdin()),
             Some(path) => {
                 let file = File::open(path);
-                let named = |error| Failure::Usage(format!("{}: {error}", path.display()));
+                let path = path.display();
+                let named = |error| Failure::Usage(format!("failed to open {path}: {error}"));
                 Box::new(file.map_err(named)?)
             }
         };
@@ -371,13 +372,13 @@ impl Run<'_> {
                 };
                 let record = unacked.record;
                 let said = format!(
-                    "{}; record {record} {written}, {acked} records are acknowledged",
+                    "{}; record {record} {written}; {acked} records were acknowledged",
                     unacked.why
                 );
                 (unacked.why, said)
             }
             Broken::Input(why) => {
-                let said = format!("{why}; the {acked} records before it are acknowledged");
+                let said = format!("{why}; the {acked} earlier records were acknowledged");
                 (Failure::Usage(String::new()), said)
             }
             Broken::Interrupted => (Failure::Refused(String::new()), "interrupted".to_owned()),
@@ -387,8 +388,8 @@ impl Run<'_> {
             return Err(failure.after(self.written()?));
         }
         let said = match self.sender.end(client, false).await {
-            Ok(()) => format!("{said}; the transaction is aborted"),
-            Err(why) => format!("{said}; the transaction is left to its timeout: {why}"),
+            Ok(()) => format!("{said}; the transaction was aborted"),
+            Err(why) => format!("{said}; abort failed, leaving the transaction to time out: {why}"),
         };
         Err(reworded(&failure, said))
     }
@@ -417,7 +418,7 @@ impl Run<'_> {
 }
 
 const COMMIT_UNSURE: &str =
-    "whether the transaction is committed, `fencepost txn describe` may say";
+    "the outcome of the transaction is unknown; check with `fencepost txn describe`";
 
 /// The same kind of failure in other words.
 fn reworded(failure: &Failure, words: String) -> Failure {

@@ -198,7 +198,7 @@ impl Sender {
             }
             for index in partitions {
                 if !said.iter().any(|said| said.index == index) {
-                    let (topic, why) = (&self.topic, "is not answered for");
+                    let (topic, why) = (&self.topic, "is missing from the Produce response");
                     *is_unsure = true;
                     again = Some(Failure::Unreachable(format!("{topic}-{index} {why}")));
                 }

@@ -55,8 +55,8 @@ impl Session {
             None => idempotent(client).await?,
         };
         check(answer.error_code, || match transaction {
-            Some((id, _)) => format!("transactional id {id}"),
-            None => "producer id".to_owned(),
+            Some((id, _)) => format!("transactional ID {id}"),
+            None => "failed to get a producer ID".to_owned(),
         })?;
         Ok(Self {
             producer: Producer {
@@ -100,7 +100,9 @@ impl Session {
         };
         let build = |_| request.clone();
         let answer = insist(client, id, ADD_OF_CLIENTS, build, code).await?;
-        check(code(&answer), || format!("transaction of {id}"))?;
+        check(code(&answer), || {
+            format!("failed to add partitions to transaction {id}")
+        })?;
         self.added.extend(new);
         Ok(())
     }
@@ -122,7 +124,9 @@ impl Session {
         };
         let code = |answer: &EndTxnResponse| answer.error_code;
         let answer = insist(client, id, END_KEEPS_EPOCH, build, code).await?;
-        check(answer.error_code, || format!("transaction of {id}"))
+        check(answer.error_code, || {
+            format!("failed to end transaction {id}")
+        })
     }
 }
 

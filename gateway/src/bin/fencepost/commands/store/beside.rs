@@ -89,8 +89,8 @@ async fn lost_logs(opened: &Opened) -> Vec<Finding> {
                 findings.push(finding(
                     &manifest,
                     format!(
-                        "the store has no log of {topic}-{partition} ({id}), of which records were \
-                         durable up to {end}"
+                        "the log of {topic}-{partition} ({id}) is missing from the store, but this \
+                         file shows durable records up to offset {end}"
                     ),
                 ));
             }
@@ -153,16 +153,16 @@ fn contradiction(log: &OfflineLog, told: &Manifest) -> Option<String> {
         let told = told.log_start_offset;
         let log = named(log);
         return Some(format!(
-            "{log} begins at {start}, and this tells that it began at {told}: records that were \
-             deleted are there again"
+            "{log} starts at offset {start}, but this file shows log start offset {told}: deleted \
+             records have reappeared"
         ));
     }
     let older = log.epoch.is_some() && told.epoch > epoch;
     let (log, told) = (named(log), told.epoch);
     older.then(|| {
         format!(
-            "{log} is held under leader epoch {epoch}, and this tells of {told}: what came of it \
-             is lost"
+            "{log} is at leader epoch {epoch}, but this file shows epoch {told}: any writes from \
+             that epoch are lost"
         )
     })
 }
@@ -171,8 +171,8 @@ fn lost_end(log: &OfflineLog, told: i64) -> Option<String> {
     let end = log.bounds.end;
     (told > end).then(|| {
         format!(
-            "{} ends at {end}, and this tells of what was durable up to {told}: records at its end \
-             are lost",
+            "{} ends at offset {end}, but this file shows durable records up to offset {told}: \
+             records at the end of the log are lost",
             named(log)
         )
     })

@@ -16,10 +16,10 @@ use crate::output::{Failure, Format, document};
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct Check {
-    /// Read every byte of every journal file, and every batch
+    /// Also verify every byte of every journal file and every record batch
     #[arg(long)]
     deep: bool,
-    /// How the outcome is printed
+    /// Output format
     #[arg(long, value_enum, default_value_t)]
     format: Format,
 }
@@ -112,7 +112,7 @@ impl Check {
             return Ok(text);
         }
         Err(Failure::Report(format!(
-            "{} findings\n{}",
+            "problems found: {}\n{}",
             outcome.findings.len(),
             text.trim_end()
         )))
@@ -129,7 +129,7 @@ async fn audited(env: &Env, opened: &Opened) -> Vec<Finding> {
     let errors = errors.into_iter().map(|error| match error {
         AuditError::Start(StartError::Damaged { path, why }) => Finding {
             path,
-            what: format!("{why}; the broker does not start"),
+            what: format!("{why}; this prevents the broker from starting"),
         },
         other => Finding {
             path: "__cluster".to_owned(),

@@ -14,11 +14,11 @@ const SNAPSHOT_MAX: u64 = 1 << 30;
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct Dump {
-    /// A topic, of which batches are shown too; without one, the store as a whole
+    /// Topic whose logs and batches to print [default: the whole store, without batches]
     topic: Option<String>,
     #[command(flatten)]
     part: Part,
-    /// Show what is in the batches
+    /// Also print the records in each batch
     #[arg(long, requires = "topic")]
     records: bool,
 }

@@ -10,12 +10,12 @@ use crate::output::Failure;
 
 #[derive(Debug, Clone, Args)]
 pub(super) struct Export {
-    /// The topic
+    /// Topic name
     topic: String,
     #[command(flatten)]
     part: Part,
-    /// Leave out what is of a transaction that was aborted or is open, as read_committed does;
-    /// where that can't be told, it is left out and named
+    /// Skip records of aborted and open transactions. Records whose transaction outcome is
+    /// unreadable are skipped and reported
     #[arg(long)]
     committed: bool,
 }
@@ -42,7 +42,7 @@ impl Export {
                     let fate = fates.of(&header).await;
                     if self.committed && fate.is_some_and(|fate| fate != Fate::Committed) {
                         if fate == Some(Fate::Unknown) {
-                            let why = "what became of its transaction can't be read";
+                            let why = "the outcome of the transaction is unreadable";
                             holes.note(log, (stored.base_offset, stored.last_offset), &why);
                         }
                         continue;

@@ -48,7 +48,7 @@ impl Holes {
     /// Notes what may lie behind the end of a log whose end was asked for.
     pub(super) fn look_behind(&mut self, log: &OfflineLog, end: i64) {
         if let Some(why) = log.damaged.as_ref().filter(|_| end >= log.bounds.end) {
-            self.add(format!("{}: it is damaged: {why}", named(log)));
+            self.add(format!("{} is corrupt: {why}", named(log)));
         }
     }
 
@@ -75,7 +75,7 @@ impl Holes {
         };
         let named = self.named.join("\n");
         Err(Failure::Report(format!(
-            "this could not be read, and is left out:\n{named}{more}{refused}"
+            "skipped data that could not be read:\n{named}{more}{refused}"
         )))
     }
 }

@@ -55,7 +55,7 @@ pub(super) fn records(stored: &StoredBatch) -> Result<Vec<Value>, String> {
 /// A batch; with its records if `with_records`.
 pub(super) fn batch(stored: &StoredBatch, with_records: bool) -> Value {
     let Ok(header) = BatchHeader::read(&stored.bytes) else {
-        return json!({ "baseOffset": stored.base_offset, "error": "its header does not decode" });
+        return json!({ "baseOffset": stored.base_offset, "error": "invalid batch header" });
     };
     let mut shown = json!({
         "baseOffset": stored.base_offset,

@@ -39,7 +39,7 @@ const REGISTRATION_MAX: u64 = 1 << 20;
 /// Arguments of `fencepost store`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Store {
-    /// The data directory (log.dirs)
+    /// Data directory (log.dirs)
     #[arg(
         id = "store-dir",
         long = "data-dir",
@@ -48,8 +48,8 @@ pub(crate) struct Store {
         default_value = "data"
     )]
     data_dir: PathBuf,
-    /// Read also while a broker runs: what is read is then of no moment in particular, and files
-    /// may go while they are read. Not with layout=kv
+    /// Read the store even if its broker is running. Results may be inconsistent, and files may be
+    /// deleted during the read. Not supported with layout=kv
     #[arg(long, global = true)]
     live: bool,
     #[command(subcommand)]
@@ -58,27 +58,27 @@ pub(crate) struct Store {
 
 #[derive(Debug, Clone, Subcommand)]
 enum Verb {
-    /// Say what is damaged, in the store and in every other file that a broker reads: exit code 1
-    /// if anything is. With --live, in the store only
+    /// Check the store and all other broker files for corruption (with --live, only the store).
+    /// Exits with code 1 if any is found
     Check(Check),
-    /// Print files, logs, segments, snapshots, and the batches and records of a topic, as JSON:
-    /// exit code 1 if some can't be read, which are named
+    /// Print the store's files, logs, segments and snapshots, or a topic's batches and records, as
+    /// JSON lines. If part of the topic is unreadable, reports it and exits with code 1
     Dump(Dump),
-    /// Print the records of a topic, one JSON object a line: exit code 1 if some can't be read,
-    /// which are named
+    /// Print the records of a topic, one JSON object per line. Reports unreadable records and exits
+    /// with code 1 if there are any
     Export(Export),
 }
 
 /// Which part of a topic is meant.
 #[derive(Debug, Clone, Args)]
 struct Part {
-    /// Only this partition
+    /// Read only this partition
     #[arg(long, value_name = "N")]
     partition: Option<u32>,
-    /// From this offset on [default: the start]
+    /// First offset to read [default: the log start offset]
     #[arg(long, value_name = "OFFSET")]
     from: Option<i64>,
-    /// Up to this offset, which is left out [default: the end]
+    /// Stop before this offset [default: the log end offset]
     #[arg(long, value_name = "OFFSET")]
     upto: Option<i64>,
 }
@@ -101,7 +101,7 @@ impl Store {
             return help;
         }
         let mut signals = EverySignal::new()
-            .map_err(|error| Failure::Refused(format!("cannot wait for signals: {error}")))?;
+            .map_err(|error| Failure::Refused(format!("failed to handle signals: {error}")))?;
         let scratch = Arc::new(Scratch::default());
         let (answer, outcome) = oneshot::channel();
         let within = Arc::clone(&scratch);
@@ -115,9 +115,9 @@ impl Store {
         let outcome = tokio::select! {
             outcome = outcome => match outcome {
                 Ok(outcome) => outcome,
-                Err(_) => Err(Failure::Refused("ended by a panic".to_owned())),
+                Err(_) => Err(Failure::Refused("internal error: the command panicked".to_owned())),
             },
-            name = signals.next() => Err(Failure::Refused(format!("ended by {name}"))),
+            name = signals.next() => Err(Failure::Refused(format!("interrupted by {name}"))),
         };
         scratch.remove();
         outcome
@@ -131,7 +131,7 @@ impl Store {
             let found = layouts(&volume).await.map_err(|error| failed(&error))?;
             if found.is_empty() {
                 let dir = self.data_dir.display();
-                return Err(Failure::Refused(format!("{dir}: there is no store here")));
+                return Err(Failure::Refused(format!("no store found in {dir}")));
             }
             refuse_running(&volume, (env, &ProcHost), self.live, &found).await?;
             let opened = Opened::read(volume, &found, self.live, scratch).await?;
@@ -191,7 +191,7 @@ impl Opened {
             .map(|(path, why)| format!("\n{path}: {why}"))
             .collect();
         Err(Failure::Report(format!(
-            "what lies in these could not be read:{}",
+            "failed to read these shards of the store:{}",
             refused.concat()
         )))
     }
@@ -214,7 +214,7 @@ impl Opened {
                 .map(|n| format!(", partition {n},"))
                 .unwrap_or_default();
             return Err(Failure::Refused(format!(
-                "no log of topic {name:?}{partition} in this store"
+                "topic {name:?}{partition} was not found in this store"
             )));
         }
         Ok(logs)
@@ -234,9 +234,9 @@ async fn refuse_running(
         return Ok(());
     }
     let instead = if kv {
-        "stop it: layout=kv is read only then"
+        "stop it first: --live is not supported with layout=kv"
     } else {
-        "stop it, or read a moving target with --live"
+        "stop it, or pass --live to accept possibly inconsistent results"
     };
     let names = match volume.list(&brokers_dir()).await {
         Err(error) if error.is_not_found() => return Ok(()),
@@ -264,7 +264,7 @@ async fn refuse_running(
             let (id, pid) = (found.id.0, found.pid);
             let host = found.host;
             return Err(Failure::Refused(format!(
-                "broker {id} has this store (process {pid} on {host}); {instead}"
+                "broker {id} is using this store (process {pid} on {host}); {instead}"
             )));
         }
     }
@@ -277,7 +277,7 @@ async fn refuse_running(
         let now = volume.read(&path, REGISTRATION_MAX).await;
         if now.is_ok_and(|now| now != before) {
             return Err(Failure::Refused(format!(
-                "a broker writes to {path}; {instead}"
+                "a running broker is writing to {path}; {instead}"
             )));
         }
     }

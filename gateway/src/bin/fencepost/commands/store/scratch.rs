@@ -36,7 +36,7 @@ impl Scratch {
     pub(super) fn make(&self) -> Result<PathBuf, Failure> {
         let mut state = self.0.lock();
         if matches!(*state, State::Gone) {
-            return Err(Failure::Refused("the command has ended".to_owned()));
+            return Err(Failure::Refused("the command was interrupted".to_owned()));
         }
         let within = std::env::temp_dir();
         remove_left(&within);
@@ -59,7 +59,8 @@ impl Scratch {
         }
         let why = last.map(|(path, error)| format!("{}: {error}", path.display()));
         Err(Failure::Refused(format!(
-            "{}; a database is copied there before it is read (TMPDIR)",
+            "failed to create a directory for a temporary copy of the database: {}; set TMPDIR to \
+             a writable directory",
             why.unwrap_or_default()
         )))
     }
@@ -79,7 +80,7 @@ impl Scratch {
         }
         if let Err(error) = removed {
             let path = path.display();
-            writeln!(io::stderr(), "{path}: it stays: {error}").unwrap_or_default();
+            writeln!(io::stderr(), "failed to remove {path}: {error}").unwrap_or_default();
         }
     }
 }
@@ -113,7 +114,7 @@ fn remove_left(within: &Path) {
         let left = File::open(path.join(LOCK)).is_ok_and(|file| file.try_lock().is_ok());
         if left && let Err(error) = fs::remove_dir_all(&path) {
             let path = path.display();
-            writeln!(io::stderr(), "{path}: it stays: {error}").unwrap_or_default();
+            writeln!(io::stderr(), "failed to remove {path}: {error}").unwrap_or_default();
         }
     }
 }

@@ -19,25 +19,25 @@ use crate::output::{Failure, Row, check_said};
 /// Arguments of `fencepost topic alter`.
 #[derive(Debug, Clone, Args)]
 pub(super) struct Alter {
-    /// The topics
+    /// Topic names
     #[arg(required = true)]
     topics: Vec<String>,
-    /// So many partitions from now on; never fewer than before
+    /// Increase the number of partitions to N
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
     /// Set a config; can be repeated
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = pair)]
     set: Vec<(String, String)>,
-    /// Give a config up, so that the broker's holds again; can be repeated
+    /// Remove an override and use the broker default; can be repeated
     #[arg(short, long, value_name = "KEY")]
     delete: Vec<String>,
-    /// Add to a config that is a list; can be repeated
+    /// Add a value to a list config; can be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
     append: Vec<(String, String)>,
-    /// Take from a config that is a list; can be repeated
+    /// Remove a value from a list config; can be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
     subtract: Vec<(String, String)>,
-    /// Only say whether it could be done
+    /// Validate the request without applying it
     #[arg(long)]
     dry_run: bool,
 }
@@ -76,7 +76,7 @@ impl Alter {
     pub(super) async fn run(self, client: &mut Client) -> Result<Outcome<Alteration>, Failure> {
         if self.partitions.is_none() && self.ops().is_empty() {
             let allowed = "--partitions, --set, --delete, --append, --subtract";
-            let why = format!("nothing to alter: allowed are {allowed}");
+            let why = format!("nothing to alter; pass at least one of {allowed}");
             return Err(Failure::Usage(why));
         }
         let mut outcome = Outcome::new();

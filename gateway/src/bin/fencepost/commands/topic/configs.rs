@@ -16,10 +16,10 @@ pub(super) const OF_TOPIC: i8 = 2;
 /// Arguments of `fencepost topic configs`.
 #[derive(Debug, Clone, Args)]
 pub(super) struct Configs {
-    /// The topics
+    /// Topic names
     #[arg(required = true)]
     topics: Vec<String>,
-    /// Also what is not set on the topic
+    /// Show all configs, not only the overrides set on the topic
     #[arg(long)]
     all: bool,
 }

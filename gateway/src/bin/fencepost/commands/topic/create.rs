@@ -16,22 +16,22 @@ const EXISTS: i16 = 36;
 /// Arguments of `fencepost topic create`.
 #[derive(Debug, Clone, Args)]
 pub(super) struct Create {
-    /// The topics
+    /// Topic names
     #[arg(required = true)]
     topics: Vec<String>,
-    /// Partitions of each [default: num.partitions of the broker]
+    /// Number of partitions [default: the broker's num.partitions]
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
-    /// Replicas of each partition [default: the broker's]
+    /// Replication factor [default: the broker's default]
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
-    /// A config of each; can be repeated
+    /// Set a topic config; can be repeated
     #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = pair)]
     configs: Vec<(String, String)>,
-    /// A topic that is there already is no error
+    /// Do not fail if a topic already exists
     #[arg(long)]
     if_not_exists: bool,
-    /// Only say whether it could be done
+    /// Validate the request without applying it
     #[arg(long)]
     dry_run: bool,
 }

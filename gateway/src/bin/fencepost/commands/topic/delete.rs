@@ -16,10 +16,10 @@ const UNKNOWN: i16 = 3;
 /// Arguments of `fencepost topic delete`.
 #[derive(Debug, Clone, Args)]
 pub(super) struct Delete {
-    /// The topics
+    /// Topic names
     #[arg(required = true)]
     topics: Vec<String>,
-    /// A topic that is not there is no error
+    /// Do not fail if a topic does not exist
     #[arg(long)]
     if_exists: bool,
 }

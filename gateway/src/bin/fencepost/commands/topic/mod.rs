@@ -24,7 +24,7 @@ use show::{Describe, List, Partitions};
 pub(crate) struct Topic {
     #[command(flatten)]
     connect: Connect,
-    /// How the outcome is printed
+    /// Output format
     #[arg(long, global = true, value_enum, default_value_t)]
     format: Format,
     #[command(subcommand)]
@@ -33,21 +33,21 @@ pub(crate) struct Topic {
 
 #[derive(Debug, Clone, Subcommand)]
 enum Verb {
-    /// Topics of the cluster
+    /// List topics
     List(List),
     /// Create topics
     Create(Create),
-    /// Topics with their sizes and the configs that are set on them
+    /// Show the partition count, replication factor and config overrides of topics
     Describe(Describe),
-    /// Leaders, replicas and offsets of the partitions of topics
+    /// Show the leader, replicas and offsets of each partition
     Partitions(Partitions),
-    /// Configs of topics
+    /// Show topic configs
     Configs(Configs),
-    /// Change configs of topics, or give them more partitions
+    /// Change topic configs or add partitions
     Alter(Alter),
-    /// Delete topics with everything in them
+    /// Delete topics and all their records
     Delete(Delete),
-    /// Delete the records of a topic below an offset
+    /// Delete the records before an offset
     DeleteRecords(DeleteRecords),
 }
 
@@ -127,11 +127,11 @@ impl<R: Row> Outcome<R> {
 fn pair(text: &str) -> Result<(String, String), String> {
     let (key, value) = text
         .split_once('=')
-        .ok_or_else(|| "allowed is KEY=VALUE".to_owned())?;
+        .ok_or_else(|| "must be KEY=VALUE".to_owned())?;
     Ok((key.trim().to_owned(), value.to_owned()))
 }
 
 /// Refuses a broker that does not say what became of something.
 fn unanswered(what: &str) -> Failure {
-    Failure::Refused(format!("{what}: no answer"))
+    Failure::Refused(format!("{what}: the response contains no result"))
 }

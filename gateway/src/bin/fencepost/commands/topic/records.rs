@@ -25,10 +25,10 @@ const FILE_MIB_MAX: u64 = 16;
 /// Arguments of `fencepost topic delete-records`.
 #[derive(Debug, Clone, Args)]
 pub(super) struct DeleteRecords {
-    /// The topic
+    /// Topic name
     #[arg(required_unless_present = "offset_json_file", requires = "before")]
     topic: Option<String>,
-    /// This partition; can be repeated
+    /// Delete from this partition; can be repeated
     #[arg(
         short,
         long = "partition",
@@ -36,20 +36,21 @@ pub(super) struct DeleteRecords {
         conflicts_with = "all_partitions"
     )]
     partitions: Vec<i32>,
-    /// Every partition
+    /// Delete from all partitions
     #[arg(long)]
     all_partitions: bool,
-    /// Records below this offset; end for all of them
+    /// Delete the records before this offset; 'end' deletes all records
     #[arg(long, value_name = "OFFSET", value_parser = before, allow_hyphen_values = true)]
     before: Option<i64>,
-    /// What kafka-delete-records reads: {"partitions": [{"topic", "partition", "offset"}]}
+    /// JSON file in the format of kafka-delete-records: {"partitions": [{"topic", "partition",
+    /// "offset"}]}
     #[arg(
         long,
         value_name = "FILE",
         conflicts_with_all = ["topic", "partitions", "all_partitions"]
     )]
     offset_json_file: Option<PathBuf>,
-    /// Only say what would be done
+    /// Show the new log start offsets without deleting records
     #[arg(long)]
     dry_run: bool,
 }
@@ -59,7 +60,7 @@ fn before(given: &str) -> Result<i64, String> {
         "end" | "-1" => Ok(EVERYTHING),
         number => match number.parse() {
             Ok(offset) if offset >= 0 => Ok(offset),
-            _ => Err("allowed is an offset from 0 on, or end".to_owned()),
+            _ => Err("must be a non-negative offset or 'end'".to_owned()),
         },
     }
 }
@@ -113,7 +114,7 @@ impl DeleteRecords {
             let trimmed = if *offset > end {
                 let (topic, partition) = place;
                 Err(Failure::Refused(format!(
-                    "{topic}-{partition} ends at {end}: it has no records up to {offset}"
+                    "offset {offset} is past the end of {topic}-{partition}, which is at {end}"
                 )))
             } else if self.dry_run {
                 let low = if *offset == EVERYTHING { end } else { *offset };
@@ -144,11 +145,11 @@ impl DeleteRecords {
             return Ok((Cluster::ask(client, Some(&topics)).await?, wanted));
         }
         let (Some(topic), Some(offset)) = (&self.topic, self.before) else {
-            return Err(Failure::Usage("TOPIC and --before are needed".to_owned()));
+            return Err(Failure::Usage("TOPIC and --before are required".to_owned()));
         };
         if !self.all_partitions && self.partitions.is_empty() {
             return Err(Failure::Usage(
-                "which partitions? --partition N, or --all-partitions".to_owned(),
+                "--partition or --all-partitions is required".to_owned(),
             ));
         }
         let cluster = Cluster::ask(client, Some(std::slice::from_ref(topic))).await?;
@@ -211,14 +212,14 @@ fn read(path: &Path) -> Result<BTreeMap<Place, i64>, Failure> {
     for one in asked.partitions {
         if one.offset < EVERYTHING {
             return Err(refuse(&format!(
-                "offset {} of {}-{}: allowed is one from 0 on, or -1 for the end",
+                "invalid offset {} for {}-{}: must be non-negative, or -1 for the end",
                 one.offset, one.topic, one.partition
             )));
         }
         let place = (one.topic, one.partition);
         if wanted.contains_key(&place) {
             let (topic, partition) = place;
-            return Err(refuse(&format!("{topic}-{partition} comes twice")));
+            return Err(refuse(&format!("{topic}-{partition} is listed twice")));
         }
         wanted.insert(place, one.offset);
     }

@@ -14,7 +14,7 @@ use crate::output::{Failure, Row, or_dash};
 /// Arguments of `fencepost topic list`.
 #[derive(Debug, Clone, Args)]
 pub(super) struct List {
-    /// Without the cluster's own topics
+    /// Omit internal topics
     #[arg(long)]
     exclude_internal: bool,
 }
@@ -78,7 +78,7 @@ fn listed(cluster: &Cluster, name: &str) -> Listed {
 /// Arguments of `fencepost topic describe`.
 #[derive(Debug, Clone, Args)]
 pub(super) struct Describe {
-    /// The topics [default: all]
+    /// Topic names [default: all]
     topics: Vec<String>,
 }
 
@@ -142,7 +142,7 @@ fn named(topics: &[String]) -> Option<&[String]> {
 /// Arguments of `fencepost topic partitions`.
 #[derive(Debug, Clone, Args)]
 pub(super) struct Partitions {
-    /// The topics [default: all]
+    /// Topic names [default: all]
     topics: Vec<String>,
 }
 

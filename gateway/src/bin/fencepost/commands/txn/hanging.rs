@@ -18,16 +18,16 @@ const MINUTE_MS: i64 = 60_000;
 #[derive(Debug, Clone, Args)]
 #[command(group(ArgGroup::new("where").args(["broker_id", "topic"]).required(true).multiple(true)))]
 pub(super) struct FindHanging {
-    /// Look at the partitions of this broker
+    /// Search the partitions on this broker
     #[arg(long, value_name = "N")]
     broker_id: Option<i32>,
-    /// Look at the partitions of this topic
+    /// Search the partitions of this topic
     #[arg(long)]
     topic: Option<String>,
-    /// Look at this partition of the topic
+    /// Search only this partition of the topic
     #[arg(long, value_name = "N", requires = "topic")]
     partition: Option<i32>,
-    /// Transactions that wrote something in the last minutes do not hang
+    /// Ignore transactions that wrote to the partition within this many minutes
     #[arg(long, value_name = "MINUTES", default_value_t = 15)]
     max_transaction_timeout: i64,
 }
@@ -77,8 +77,8 @@ pub(super) fn found(hanging: &[Hanging], format: Format) -> Result<String, Failu
     let output = render(hanging, format)?;
     match hanging.len() {
         0 => Ok(output),
-        1 => Err(Failure::Refused("1 transaction hangs".to_owned()).after(output)),
-        count => Err(Failure::Refused(format!("{count} transactions hang")).after(output)),
+        1 => Err(Failure::Refused("found 1 hanging transaction".to_owned()).after(output)),
+        count => Err(Failure::Refused(format!("found {count} hanging transactions")).after(output)),
     }
 }
 
@@ -101,7 +101,7 @@ impl FindHanging {
             }
             // Of what can't be asked nobody can say that it hangs.
             let id = &listed.transactional_id;
-            check(state.error_code, || format!("transactional id {id}"))?;
+            check(state.error_code, || format!("transactional ID {id}"))?;
             let places = known.entry(listed.producer_id).or_default();
             for topic in &state.topics {
                 let name = topic.topic.to_string();

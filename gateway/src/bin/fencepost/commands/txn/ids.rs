@@ -24,10 +24,10 @@ const TIMEOUT_ALLOWED_MS: i32 = 1_000;
 /// Arguments of `fencepost txn list`.
 #[derive(Debug, Clone, Args)]
 pub(super) struct List {
-    /// Only transactions that began longer ago, in milliseconds
+    /// List only transactions that have been running longer than this, in milliseconds
     #[arg(long, value_name = "MS")]
     duration_filter: Option<i64>,
-    /// Only ids that this regular expression matches as a whole
+    /// List only transactional IDs that fully match this regular expression
     #[arg(long, value_name = "PATTERN")]
     transactional_id_pattern: Option<String>,
 }
@@ -108,9 +108,13 @@ async fn list(
         let code = |answer: &ListTransactionsResponse| answer.error_code;
         let answer = client.call_loaded(&address, build, code).await?;
         if let Some(flag) = unsupported {
-            return Err(Failure::Refused(format!("{address} cannot filter: {flag}")));
+            return Err(Failure::Refused(format!(
+                "{address} does not support {flag}"
+            )));
         }
-        check(answer.error_code, || format!("transactions of {address}"))?;
+        check(answer.error_code, || {
+            format!("failed to list transactions on {address}")
+        })?;
         rows.extend(answer.transaction_states.iter().map(|one| Listed {
             transactional_id: one.transactional_id.to_string(),
             coordinator,
@@ -125,7 +129,7 @@ async fn list(
 /// Arguments of `fencepost txn describe`.
 #[derive(Debug, Clone, Args)]
 pub(super) struct Describe {
-    /// The transactional id
+    /// Transactional ID
     #[arg(long, value_name = "ID", allow_hyphen_values = true)]
     transactional_id: String,
 }
@@ -178,7 +182,7 @@ impl Describe {
         let id = &self.transactional_id;
         let (coordinator_id, _) = client.coordinator(Key::Transaction(id)).await?;
         let state = describe(client, id).await?;
-        check(state.error_code, || format!("transactional id {id}"))?;
+        check(state.error_code, || format!("transactional ID {id}"))?;
         let start = state.transaction_start_time_ms;
         let start = (start >= 0).then_some(start);
         let now_ms = client.now_ms();
@@ -225,7 +229,7 @@ pub(super) async fn describe(client: &mut Client, id: &str) -> Result<Transactio
         )
         .await?;
     let state = answer.transaction_states.into_iter().next();
-    state.ok_or_else(|| Failure::Refused(format!("transactional id {id}: no answer")))
+    state.ok_or_else(|| Failure::Refused(format!("the response omits transactional ID {id}")))
 }
 
 /// Whether the coordinator has no such id.
@@ -236,7 +240,7 @@ pub(super) fn is_missing(state: &TransactionState) -> bool {
 /// Arguments of `fencepost txn force-terminate`.
 #[derive(Debug, Clone, Args)]
 pub(super) struct ForceTerminate {
-    /// The transactional id
+    /// Transactional ID
     #[arg(
         long,
         alias = "transactionalId",
@@ -275,12 +279,12 @@ impl ForceTerminate {
     pub(super) async fn run(self, client: &mut Client) -> Result<Vec<Terminated>, Failure> {
         let id = &self.transactional_id;
         let state = describe(client, id).await?;
-        check(state.error_code, || format!("transactional id {id}"))?;
+        check(state.error_code, || format!("transactional ID {id}"))?;
         let mut answer = begin(client, id, state.transaction_timeout_ms).await?;
         if answer.error_code == INVALID_TIMEOUT {
             answer = begin(client, id, TIMEOUT_ALLOWED_MS).await?;
         }
-        check(answer.error_code, || format!("transactional id {id}"))?;
+        check(answer.error_code, || format!("transactional ID {id}"))?;
         Ok(vec![Terminated {
             transactional_id: id.clone(),
             producer_id: answer.producer_id.0,

@@ -17,7 +17,7 @@ use partitions::{Abort, DescribeProducers};
 pub(crate) struct Txn {
     #[command(flatten)]
     connect: Connect,
-    /// How the outcome is printed
+    /// Output format
     #[arg(long, global = true, value_enum, default_value_t)]
     format: Format,
     #[command(subcommand)]
@@ -26,19 +26,19 @@ pub(crate) struct Txn {
 
 #[derive(Debug, Clone, Subcommand)]
 enum Verb {
-    /// Transactional ids of the cluster, with their states
+    /// List transactional IDs and their states
     List(List),
-    /// The transaction of a transactional id
+    /// Show the current transaction of a transactional ID
     Describe(Describe),
-    /// Producers that have written to a partition
+    /// List the active producers of a partition
     DescribeProducers(DescribeProducers),
-    /// Transactions that are open on a partition and that no coordinator will end: exit code 1 if
-    /// there are any
+    /// Find transactions that are open on a partition but that no coordinator will complete. Exits
+    /// with code 1 if there are any
     FindHanging(FindHanging),
-    /// End a transaction on a partition, whatever its coordinator knows; Fencepost takes this
-    /// from the broker's own host
+    /// Write an abort marker to a partition, bypassing the coordinator. With Fencepost, run it on
+    /// the broker's host
     Abort(Abort),
-    /// Abort the transaction of a transactional id, and fence its producer
+    /// Abort the open transaction of a transactional ID and fence its producer
     ForceTerminate(ForceTerminate),
 }
 

@@ -24,13 +24,13 @@ const PASSES: [i16; 3] = [6, 14, 15];
 /// Arguments of `fencepost txn describe-producers`.
 #[derive(Debug, Clone, Args)]
 pub(super) struct DescribeProducers {
-    /// The broker that is asked; the leader, if none is given
+    /// Broker to query [default: the partition leader]
     #[arg(long, value_name = "N")]
     broker_id: Option<i32>,
-    /// The topic
+    /// Topic name
     #[arg(long)]
     topic: String,
-    /// The partition
+    /// Partition number
     #[arg(long, value_name = "N")]
     partition: i32,
 }
@@ -115,7 +115,7 @@ pub(super) async fn producers(
     let mut rows = Vec::new();
     for one in answer.topics.iter().flat_map(|topic| &topic.partitions) {
         check(one.error_code, || {
-            format!("producers of {topic}-{partition}")
+            format!("failed to describe the producers of {topic}-{partition}")
         })?;
         rows.extend(one.active_producers.iter().map(Writer::of));
     }
@@ -126,13 +126,13 @@ pub(super) async fn producers(
 /// Arguments of `fencepost txn abort`.
 #[derive(Debug, Clone, Args)]
 pub(super) struct Abort {
-    /// The topic
+    /// Topic name
     #[arg(long)]
     topic: String,
-    /// The partition
+    /// Partition number
     #[arg(long, value_name = "N")]
     partition: i32,
-    /// Where the transaction begins on the partition
+    /// First offset of the transaction on the partition, as shown by describe-producers
     #[arg(
         long,
         value_name = "OFFSET",
@@ -140,13 +140,14 @@ pub(super) struct Abort {
         conflicts_with_all = ["producer_id", "producer_epoch", "coordinator_epoch"]
     )]
     start_offset: Option<i64>,
-    /// Its producer, for brokers that can't be asked
+    /// Producer ID of the transaction; use it instead of --start-offset if the broker does not
+    /// support DescribeProducers
     #[arg(long, value_name = "N", requires_all = ["producer_epoch", "coordinator_epoch"])]
     producer_id: Option<i64>,
-    /// The epoch of its producer
+    /// Producer epoch of the transaction
     #[arg(long, value_name = "N", requires = "producer_id")]
     producer_epoch: Option<i16>,
-    /// The epoch of the coordinator that the partition has last heard of; -1 for none
+    /// Latest coordinator epoch that the partition has seen, or -1 for none
     #[arg(
         long,
         value_name = "N",
@@ -196,7 +197,8 @@ impl Abort {
             let (aborted, code) = self.once(client).await?;
             if !PASSES.contains(&code) || client.monotonic() >= late {
                 check(code, || {
-                    format!("abort on {}-{}", aborted.topic, aborted.partition)
+                    let (topic, partition) = (&aborted.topic, aborted.partition);
+                    format!("failed to abort the transaction on {topic}-{partition}")
                 })?;
                 return Ok(vec![aborted]);
             }
@@ -238,7 +240,7 @@ impl Abort {
                 let begun = begun.ok_or_else(|| {
                     let (topic, partition) = &place;
                     Failure::Refused(format!(
-                        "no transaction is open that begins at {start} on {topic}-{partition}"
+                        "no open transaction starts at offset {start} on {topic}-{partition}"
                     ))
                 })?;
                 let epoch = i16::try_from(begun.producer_epoch);
@@ -251,7 +253,10 @@ impl Abort {
                 self.coordinator_epoch,
             ) {
                 (Some(id), Some(epoch), Some(coordinator)) => (id, epoch, coordinator.max(0)),
-                _ => return Err(Failure::Usage("which transaction?".to_owned())),
+                _ => {
+                    let why = "--start-offset or --producer-id is required";
+                    return Err(Failure::Usage(why.to_owned()));
+                }
             },
         };
         Ok(Aborted {
