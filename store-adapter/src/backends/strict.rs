@@ -257,7 +257,7 @@ impl Writer {
                 return StoreError::EndMismatch { end };
             }
         }
-        StoreError::Unavailable("a group of this log that was queued before failed".to_owned())
+        StoreError::Unavailable("an earlier queued write to this log failed".to_owned())
     }
 }
 
@@ -297,7 +297,7 @@ impl LogStore for StrictStore {
     fn submit(&self, ops: Vec<Op>) -> Commit {
         let first = ops.first().map(Op::log);
         if ops.iter().any(|op| Some(op.log()) != first) {
-            return Commit::ready(Err(StoreError::Unsupported("a group over several logs")));
+            return Commit::ready(Err(StoreError::Unsupported("a write across logs")));
         }
         let (reply, commit) = Commit::pair();
         self.shared.queue.push(Command::Group(ops, reply));

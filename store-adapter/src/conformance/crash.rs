@@ -34,7 +34,10 @@ pub async fn acked_survives_kill(harness: &dyn Harness) {
         world = next;
         let Bounds { start, end: found } = world.bounds(first());
         assert_eq!(start, 0);
-        assert!((end..=end + 5).contains(&found), "{end} became {found}");
+        assert!(
+            (end..=end + 5).contains(&found),
+            "the log end offset changed from {end} to {found}"
+        );
         // Whole batches, in order; what was not acknowledged is there or not.
         let all = world.read_all(first(), 0).await;
         assert_eq!(i64::try_from(all.len()).unwrap(), found);

@@ -154,7 +154,7 @@ impl<'a> Sifted<'a> {
             assert_eq!(range, (batch.base_offset, batch.last_offset));
         }
         assert!(found.is_sorted_by(|a, b| a.last_offset < b.base_offset));
-        assert!(found.last() == self.sent.last(), "the last one");
+        assert!(found.last() == self.sent.last(), "the last batch differs");
         self.check_reads(&found).await;
         self.check_times(&found).await;
         self.check_pieces(&found).await;
@@ -270,7 +270,7 @@ fn assert_same(found: &[StoredBatch], expected: &[StoredBatch]) {
         ranges.collect()
     };
     assert_eq!(short(found), short(expected));
-    assert!(found == expected, "{:?} are others", short(found));
+    assert!(found == expected, "unexpected batches: {:?}", short(found));
 }
 
 /// How many of `batches` have at most so many bytes together.

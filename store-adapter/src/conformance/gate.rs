@@ -254,7 +254,7 @@ impl VolumeFile for GateFile {
             return Box::pin(std::future::ready(Err(VolumeError::Io {
                 path: "a file of the store".to_owned(),
                 what: "fdatasync",
-                cause: "told to fail".to_owned(),
+                cause: "injected failure".to_owned(),
             })));
         }
         Box::pin(async move {

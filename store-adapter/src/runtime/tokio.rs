@@ -53,7 +53,7 @@ impl Runtime for TokioRuntime {
         let join = self.handle.spawn(task);
         Box::pin(async move {
             if let Err(error) = join.await {
-                tracing::error!(%error, "a task ended by a panic");
+                tracing::error!(%error, "a task panicked or was canceled");
             }
         })
     }
@@ -66,7 +66,7 @@ impl Runtime for TokioRuntime {
             drop(ended);
         });
         if let Err(error) = started {
-            tracing::error!(%error, name, "cannot start a thread");
+            tracing::error!(%error, name, "failed to start a thread");
         }
         Box::pin(async move {
             // Resolved by the sender's drop, at the end of the task or by its panic.

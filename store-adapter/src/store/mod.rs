@@ -41,19 +41,19 @@ pub type StoreFuture<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
     /// A higher leader epoch, or another owner of the shard, holds the log. It did not happen.
-    #[error("fenced")]
+    #[error("fenced by a newer leader epoch or shard owner")]
     Fenced,
     /// `expect_end` was not the end. It did not happen.
-    #[error("the log ends at {end}")]
+    #[error("the append does not start at the log end offset {end}")]
     EndMismatch {
         /// The log's end offset, queued groups included.
         end: i64,
     },
     /// No such log.
-    #[error("no such log")]
+    #[error("the log does not exist")]
     NotFound,
     /// The offset lies outside the log.
-    #[error("offset outside {start}..={end}")]
+    #[error("the offset is outside the log's range of {start} to {end}")]
     OutOfRange {
         /// First offset of the log.
         start: i64,
@@ -61,16 +61,19 @@ pub enum StoreError {
         end: i64,
     },
     /// The batch is larger than the store takes. It did not happen.
-    #[error("larger than {max} bytes")]
+    #[error("the batch exceeds the store's limit of {max} bytes")]
     TooLarge {
         /// [`Caps::max_append`].
         max: usize,
     },
     /// The store cannot be reached or is at its limit; it did not happen and may be tried again.
-    #[error("unavailable: {0}")]
+    #[error("store unavailable: {0}")]
     Unavailable(String),
     /// It may have happened. Acquire the log again and compare its end before answering.
-    #[error("the outcome is not known{}", if *.fenced { ": another owner" } else { "" })]
+    #[error(
+        "the outcome of the write is unknown{}",
+        if *.fenced { ": the shard has a new owner" } else { "" }
+    )]
     Uncertain {
         /// Whether another owner's claim was the reason.
         fenced: bool,
@@ -90,10 +93,10 @@ pub enum StoreError {
         why: String,
     },
     /// The shard is offline until it is opened again.
-    #[error("offline: {0}")]
+    #[error("store offline: {0}")]
     Offline(String),
     /// The store cannot do this at all.
-    #[error("not supported: {0}")]
+    #[error("not supported by the store: {0}")]
     Unsupported(&'static str),
 }
 

@@ -71,7 +71,8 @@ impl StoredShard {
             Layout::Kv => OfflineKv::read(volume, shard, scratch).await.map(Self::Kv),
             #[cfg(not(feature = "sled"))]
             Layout::Kv => Err(StoreError::Offline(format!(
-                "nothing of layout=kv, in {} or anywhere, is read by this build",
+                "cannot read a layout=kv shard (scratch directory {}): this build lacks the sled \
+                 feature",
                 scratch.display()
             ))),
             Layout::Journal => {

@@ -5,7 +5,7 @@
 //! polled and blocks the polling thread, so these futures are awaited only in tasks started by
 //! [`crate::runtime::Runtime::spawn_io`] (see there).
 //!
-//! What a file system must give (design: Volume): rename within it is atomic and fails without its
+//! The file system must provide these guarantees: rename within it is atomic and fails without its
 //! source, exclusive create is atomic, an open after a rename sees the new file, a listing after an
 //! own create or rename in that directory is fresh. Listings otherwise may be stale.
 
@@ -51,7 +51,7 @@ pub enum VolumeError {
         path: String,
     },
     /// An exclusive create found the name taken.
-    #[error("{path}: exists already")]
+    #[error("{path}: already exists")]
     AlreadyExists {
         /// The name.
         path: String,
@@ -69,13 +69,13 @@ pub enum VolumeError {
         path: String,
     },
     /// The process or the system has no file handles left (EMFILE, ENFILE).
-    #[error("{path}: no file handles left")]
+    #[error("{path}: too many open files; raise the limit (ulimit -n)")]
     TooManyOpenFiles {
         /// The name.
         path: String,
     },
     /// A whole-file read met a file over the reader's limit.
-    #[error("{path}: {len} bytes, more than the {max} that are read")]
+    #[error("{path}: the file is {len} bytes, which exceeds the limit of {max}")]
     TooLarge {
         /// The name.
         path: String,
@@ -85,7 +85,7 @@ pub enum VolumeError {
         max: u64,
     },
     /// Anything else.
-    #[error("{path}: {what}: {cause}")]
+    #[error("{path}: failed to {what}: {cause}")]
     Io {
         /// The name.
         path: String,

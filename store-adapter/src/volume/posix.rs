@@ -78,7 +78,11 @@ impl PosixVolume {
             let synced = std::fs::File::open(parent).and_then(|dir| dir.sync_all());
             match synced {
                 Err(error) if !missing.is_empty() => return Err(failed(&error)),
-                Err(error) => tracing::debug!(%error, ?parent, "not synced"),
+                Err(error) => tracing::debug!(
+                    %error,
+                    ?parent,
+                    "failed to sync the parent directory"
+                ),
                 Ok(()) => {}
             }
         }
@@ -143,7 +147,7 @@ impl PosixVolume {
             let mode = Mode::from_raw_mode(0o755);
             match retry_on_intr(|| rustix::fs::mkdir(&full, mode)) {
                 Ok(()) | Err(Errno::EXIST) => self.fsync_dir(&above)?,
-                Err(errno) => return Err(error(&path, "make directory", errno)),
+                Err(errno) => return Err(error(&path, "create directory", errno)),
             }
             above = path;
         }
@@ -228,7 +232,7 @@ impl Volume for PosixVolume {
         blocking(move || {
             let root = VolumePath::root();
             let stat = retry_on_intr(|| rustix::fs::statvfs(&self.root))
-                .map_err(|errno| error(&root, "measure", errno))?;
+                .map_err(|errno| error(&root, "get free space", errno))?;
             Ok(Space {
                 free: stat.f_bavail.saturating_mul(stat.f_frsize),
                 total: stat.f_blocks.saturating_mul(stat.f_frsize),
@@ -247,7 +251,7 @@ struct PosixFile {
 impl PosixFile {
     fn len(&self) -> Result<u64, VolumeError> {
         let stat = retry_on_intr(|| rustix::fs::fstat(&self.file.fd))
-            .map_err(|errno| error(&self.path, "measure", errno))?;
+            .map_err(|errno| error(&self.path, "stat", errno))?;
         if FileType::from_raw_mode(stat.st_mode).is_dir() {
             return Err(error(&self.path, "read", Errno::ISDIR));
         }
@@ -351,7 +355,7 @@ impl VolumeFile for PosixFile {
             }
             // A file system that can't reserve finds out about missing room at the write.
             let reserved = system::reserve(&self.file.fd, len).map(drop);
-            reserved.map_err(|errno| error(&self.path, "reserve", errno))
+            reserved.map_err(|errno| error(&self.path, "reserve space", errno))
         })
     }
 
@@ -361,7 +365,7 @@ impl VolumeFile for PosixFile {
                 Ok(false) => system::fill(&self.file.fd, len),
                 reserved => reserved.map(drop),
             };
-            occupied.map_err(|errno| error(&self.path, "reserve", errno))
+            occupied.map_err(|errno| error(&self.path, "reserve space", errno))
         })
     }
 
@@ -452,7 +456,7 @@ mod tests {
         let root = error(&VolumePath::root(), "sync", Errno::NOSPC).to_string();
         assert_eq!(root, "the data directory: no space left");
         let other = of(Errno::IO).to_string();
-        assert!(other.starts_with("a: write: "), "{other}");
+        assert!(other.starts_with("a: failed to write: "), "{other}");
     }
 
     #[test]

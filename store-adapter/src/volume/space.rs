@@ -144,7 +144,7 @@ impl SpaceWatch {
                 self.take_room(path, space).await;
             }
         } else if found && let Err(error) = volume.remove(&path).await {
-            tracing::warn!(%error, "room is held that nobody asks for");
+            tracing::warn!(%error, "failed to remove unused disk reserve file");
         }
     }
 
@@ -160,7 +160,7 @@ impl SpaceWatch {
         };
         match taken {
             Ok(()) => self.0.holds.store(true, Ordering::Relaxed),
-            Err(error) => tracing::debug!(%error, "no room is held for deletions"),
+            Err(error) => tracing::debug!(%error, "failed to allocate the disk reserve file"),
         }
     }
 
@@ -186,11 +186,14 @@ impl SpaceWatch {
         }
         match volume.remove(path).await {
             Err(error) if !error.is_not_found() => {
-                tracing::warn!(%error, "the room that is held can't be given to deletions");
+                tracing::warn!(%error, "failed to release the disk reserve file for deletions");
                 self.0.holds.store(true, Ordering::Relaxed);
             }
             _ => {
-                tracing::warn!(%path, "the room that was held is given to deletions");
+                tracing::warn!(
+                    %path,
+                    "released the disk reserve file so that deletions can proceed"
+                );
                 self.refused(path.as_str());
             }
         }
@@ -243,7 +246,7 @@ impl SpaceWatch {
             begins
         });
         if begins {
-            let what = "the disk is full: writes are refused, and tried again, until space is free";
+            let what = "the disk is full: writes fail with a retriable error until space is freed";
             tracing::error!(path, "{what}");
             let watch = self.clone();
             let task = Box::pin(async move { watch.until_free().await });
@@ -264,12 +267,12 @@ impl SpaceWatch {
                         self.take_room(path, space).await;
                     }
                     // Said before it is shown: who sees it finds it in the log.
-                    tracing::info!(free = space.free, "the disk has space again");
+                    tracing::info!(free = space.free, "disk space is available again");
                     self.0.full.send_replace(false);
                     return;
                 }
                 Ok(_) => {}
-                Err(error) => tracing::debug!(%error, "the volume can't be measured"),
+                Err(error) => tracing::debug!(%error, "failed to check free disk space"),
             }
         }
     }

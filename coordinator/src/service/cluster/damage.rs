@@ -247,7 +247,8 @@ mod tests {
         let refused = copied(&volume, 1, &path(KEPT_MAX)).await.unwrap_err();
         assert_eq!(
             refused.to_string(),
-            "__cluster/quarantine has reached its limit of 1000 copies; delete those you do not need"
+            "__cluster/quarantine has reached its limit of 1000 copies; delete those you do not \
+             need"
         );
         // What has its copy needs no other.
         copied(&volume, 1, &path(0)).await.unwrap();

@@ -135,7 +135,8 @@ impl GroupOffsetsFile {
                 extra: self.extra.clone(),
                 ..Self::default()
             };
-            return (*self != bare).then(|| "offsets is missing from a non-tombstone file".to_owned());
+            return (*self != bare)
+                .then(|| "offsets is missing, but the file is not a group tombstone".to_owned());
         };
         if self.deleted {
             return Some("the group is marked as deleted but has offsets".to_owned());

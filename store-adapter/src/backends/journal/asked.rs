@@ -43,7 +43,7 @@ impl Rewrites {
         let refused = match &mut *self.waiting.lock() {
             None => Some((reply, closed())),
             Some(waiting) if waiting.len() >= WAITING_MAX => {
-                let full = "too many logs wait for compaction".to_owned();
+                let full = "too many logs are waiting for compaction".to_owned();
                 Some((reply, StoreError::Unavailable(full)))
             }
             Some(waiting) => {

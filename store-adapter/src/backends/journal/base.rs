@@ -32,13 +32,13 @@ impl Base {
     /// end before a round that was durable, which in the file itself looks like a torn tail.
     pub(crate) fn judge(&self, source: &Source, read: &mut Read) {
         if self.mends && self.file == Some(source.id) {
-            read.found_damaged("the checkpoint");
+            read.found_damaged("invalid checkpoint");
         }
         if self
             .hint(source)
             .is_some_and(|hint| hint.anchor.end > read.data_end)
         {
-            read.found_damaged("acknowledged batches are lost: the end");
+            read.found_damaged("the file is truncated and acknowledged batches are lost");
         }
     }
 
@@ -121,12 +121,12 @@ pub(crate) fn refuse_rewritten(
     let (id, why) = match damaged {
         Some(source) => (
             source.id,
-            "the checkpoint with which this journal file begins is damaged, and the files before \
-             it were written anew",
+            "the checkpoint at the start of this journal file is corrupt, and the earlier files \
+             cannot be replayed because they were rewritten",
         ),
         None => (
             rewritten.id,
-            "no file behind it begins with a checkpoint that is whole",
+            "this journal file was rewritten, and no later file starts with an intact checkpoint",
         ),
     };
     Err(StoreError::Corrupt {

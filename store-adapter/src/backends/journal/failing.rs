@@ -74,7 +74,7 @@ pub(crate) async fn read_error(files: &Files, file: FileId, error: &VolumeError)
     let counters = files.counters();
     counters.failed_reads.fetch_add(1, Ordering::Relaxed);
     if failing.is_due(file) {
-        tracing::error!(path = %path(file), %error, "a journal file can't be read");
+        tracing::error!(path = %path(file), %error, "failed to read a journal file");
     }
     if !missing {
         return unavailable;

@@ -32,7 +32,7 @@ use crate::volume::{VolumeError, VolumeFile};
 
 /// An index that can't be used. What it held is lost; nothing else is.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("the index can't be used: {0}")]
+#[error("the local index is unavailable: {0}")]
 pub struct IndexError(pub String);
 
 /// One change of an index.
@@ -450,7 +450,7 @@ pub(crate) async fn kept_index(
     len: u64,
 ) -> Result<Option<(FileIndex, Anchor)>, VolumeError> {
     let kept = load_file(&**index, id).unwrap_or_else(|error| {
-        tracing::warn!(%error, "a journal file is read instead");
+        tracing::warn!(%error, "failed to load an index; scanning the journal file instead");
         None
     });
     match kept {

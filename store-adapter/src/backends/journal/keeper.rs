@@ -70,7 +70,7 @@ pub(crate) async fn run(
             Job::Sync(file) => {
                 if let Err(error) = file.sync_data().await {
                     // The data before it is durable; without a footer the file is read instead.
-                    tracing::warn!(%error, "a footer may not be durable");
+                    tracing::warn!(%error, "failed to sync a journal file footer");
                 }
             }
             Job::Remove(id, behind) => {
@@ -84,7 +84,11 @@ pub(crate) async fn run(
             }
             Job::Checkpoint(changes) => {
                 if let Err(error) = checkpointer.write(&*index, changes) {
-                    tracing::warn!(%error, "the next opening reads more of the journal");
+                    tracing::warn!(
+                        %error,
+                        "failed to update the index; the next recovery will replay more of the \
+                         journal"
+                    );
                 }
                 all.store(checkpointer.needs_all(), Ordering::SeqCst);
             }
@@ -99,7 +103,11 @@ async fn remove_all(files: &Files, needless: Vec<Needless>) -> Vec<Needless> {
         if let Err(error) = one.remove(files).await {
             if !std::mem::replace(&mut one.told, true) {
                 let path = path(one.id);
-                tracing::warn!(%path, %error, "a journal file that nothing needs stays for now");
+                tracing::warn!(
+                    %path,
+                    %error,
+                    "failed to remove an unused journal file; will retry"
+                );
             }
             stay.push(one);
         }
@@ -136,6 +144,9 @@ impl Needless {
 /// Changes the local index, or says what that costs.
 pub(crate) fn apply(index: &dyn IndexStore, changes: &[IndexChange]) {
     if let Err(error) = index.apply(changes) {
-        tracing::warn!(%error, "the next opening reads more of the journal");
+        tracing::warn!(
+            %error,
+            "failed to update the index; the next recovery will replay more of the journal"
+        );
     }
 }

@@ -94,7 +94,7 @@ async fn judge(
         return Ok(None);
     }
     let Some(id) = FileId::from_name(shard, &newest.file) else {
-        return Err(corrupt(format!("{:?} is no journal file", newest.file)));
+        return Err(corrupt(format!("{:?} is not a valid journal file name", newest.file)));
     };
     let found = sources.iter().find(|source| source.id == id);
     let there = found.is_some_and(|source| !source.is_unused());
@@ -107,9 +107,9 @@ async fn judge(
     Err(StoreError::Corrupt {
         path: path(id).to_string(),
         why: format!(
-            "this journal file is missing or empty, though batches may have been acknowledged in \
-             it; nothing was changed. Restore the file, or make {{\"file\":\"\"}} all that is in \
-             {target} to go on without them"
+            "this journal file is missing or empty, but may have contained acknowledged batches; \
+             nothing was changed. Restore the file, or replace the contents of {target} with \
+             {{\"file\":\"\"}} to continue without those batches"
         ),
     })
 }

@@ -276,7 +276,7 @@ impl OfflineShard {
         for (_, file) in self.found.iter().filter(|(_, file)| file.damaged) {
             findings.push(Finding {
                 path: file.path.clone(),
-                what: "something in this file is damaged".to_owned(),
+                what: "the file contains corrupt data".to_owned(),
             });
         }
         if deep {
@@ -304,7 +304,7 @@ impl OfflineShard {
         match read.await {
             Ok(damage) => findings.extend(damage.into_iter().map(|at| Finding {
                 path: file.path.clone(),
-                what: format!("damage at byte {at}"),
+                what: format!("corrupt data at byte {at}"),
             })),
             Err(error) => findings.push(Finding {
                 path: file.path.clone(),

@@ -106,7 +106,7 @@ impl Command {
 /// Sends an outcome. The asker may have gone: nothing hangs on its hearing it.
 pub(crate) fn answer<T>(reply: Reply<T>, outcome: Result<T, StoreError>) {
     if reply.send(outcome).is_err() {
-        tracing::trace!("nobody waits for this outcome");
+        tracing::trace!("result dropped; the caller is gone");
     }
 }
 
@@ -161,7 +161,7 @@ impl Queue {
                 Some(error) => Some((command, error.clone())),
                 None if full => Some((
                     command,
-                    StoreError::Unavailable("the journal's queue is full".to_owned()),
+                    StoreError::Unavailable("the write queue is full".to_owned()),
                 )),
                 None => {
                     inner.last_number += 1;

@@ -38,7 +38,7 @@ pub(crate) struct Read {
 impl Read {
     /// Notes damage for which no log is offline.
     pub(crate) fn found_damaged(&mut self, what: &str) {
-        tracing::error!(path = %path(self.id), "{what} of a journal file is damaged");
+        tracing::error!(path = %path(self.id), "journal file is corrupt: {what}");
         self.damaged = true;
         self.keep = None;
     }
@@ -71,14 +71,14 @@ pub(crate) fn hole(shard: ShardId, reads: &[Read], log: &LogIndex, offset: i64) 
     let file = |at: usize| log.sealed.get(at).map(|segment| segment.file);
     let (before, behind) = (at.checked_sub(1).and_then(file), file(at));
     let is_around = |id: FileId| Some(id) >= before && behind.is_none_or(|behind| id <= behind);
-    let why = format!("batches from offset {offset} on are missing");
+    let why = format!("batches are missing starting at offset {offset}");
     let (path, why) =
         if let Some(read) = reads.iter().find(|read| read.damaged && is_around(read.id)) {
             (path(read.id), why)
         } else {
             let before = before.map_or_else(|| "the first".to_owned(), FileId::name);
             let behind = behind.map_or_else(|| "the last".to_owned(), FileId::name);
-            let cause = format!("a file from {before} to {behind} is gone or cut short");
+            let cause = format!("a journal file from {before} to {behind} is missing or truncated");
             (journal_dir(shard), format!("{why}: {cause}"))
         };
     StoreError::Corrupt {

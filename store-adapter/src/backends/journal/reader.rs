@@ -259,7 +259,7 @@ pub(crate) async fn index_of(
 }
 
 fn moving(file: FileId) -> StoreError {
-    StoreError::Unavailable(format!("{}: it is being written anew", path(file)))
+    StoreError::Unavailable(format!("{}: the file is being rewritten", path(file)))
 }
 
 /// Copies batches that are less than half of the `len` bytes that were read with them: as slices
@@ -481,17 +481,17 @@ pub(crate) async fn behind(files: &Files, log: &Log, offset: i64) -> Option<i64>
 pub(crate) fn missing(log: &Log, offset: i64) -> StoreError {
     StoreError::Corrupt {
         path: super::files::journal_dir(log.shard.id).to_string(),
-        why: format!("no place is known for offset {offset} of {}", log.id),
+        why: format!("the index has no entry for offset {offset} of {}", log.id),
     }
 }
 
 fn damaged(files: &Files, file: FileId, position: u64, offset: i64) -> StoreError {
     // Every reader of the place comes here: said once.
     if files.damaged(file) {
-        tracing::error!(path = %path(file), position, offset, "a stored batch is damaged");
+        tracing::error!(path = %path(file), position, offset, "a stored batch is corrupt");
     }
     StoreError::Corrupt {
         path: path(file).to_string(),
-        why: format!("the batch that holds offset {offset} is damaged near byte {position}"),
+        why: format!("the batch that contains offset {offset} is corrupt near byte {position}"),
     }
 }

@@ -124,7 +124,7 @@ pub(crate) async fn open(request: &Request<'_>) -> Result<Opened, StoreError> {
         Err(error) => {
             request.files.remove_shard(request.shard);
             if let Err(error) = volume.remove(&path(id)).await {
-                tracing::debug!(%error, "an unused journal file stays");
+                tracing::debug!(%error, "failed to remove an unused journal file");
             }
             Err(error)
         }
@@ -186,7 +186,7 @@ async fn create_own(
         }
     }
     Err(StoreError::Unavailable(
-        "no free name for a journal file".to_owned(),
+        "failed to create a journal file: every name tried already exists".to_owned(),
     ))
 }
 
@@ -318,7 +318,7 @@ async fn write_seals(
     if json.len() as u64 > SEALS_MAX {
         let files = seals.len();
         return Err(StoreError::Offline(format!(
-            "{}: {files} journal files are more than it can list; nothing was changed",
+            "{}: too many journal files to list ({files}); nothing was changed",
             seals_path(shard)
         )));
     }
@@ -330,7 +330,7 @@ async fn write_seals(
 fn load_hint(request: &Request<'_>) -> Option<Hint> {
     let hint = index::load(&**request.files.local(), request.shard);
     hint.unwrap_or_else(|error| {
-        tracing::warn!(%error, "the journal is read instead");
+        tracing::warn!(%error, "failed to load the index; replaying the journal instead");
         None
     })
 }

@@ -139,7 +139,7 @@ impl Rewriter {
         if !settled {
             self.shard
                 .rewrites
-                .refuse("it is not known whether journal files were joined");
+                .refuse("the outcome of a journal file merge is still unknown");
             // What is trimmed or deleted stays so, whichever file comes back.
             self.give_back(left_alone).await?;
             return Ok(true);
@@ -176,21 +176,25 @@ impl Rewriter {
             Failed::Damaged(id) => {
                 if self.files.damaged(id) {
                     let path = super::files::path(id);
-                    tracing::error!(%path, "a journal file is damaged; it is kept");
+                    tracing::error!(%path, "journal file is corrupt; leaving it in place");
                 }
                 left_alone.damaged(id);
                 false
             }
             Failed::NoRoom => {
-                tracing::debug!(%path, "too little space is free to write a journal file anew");
+                tracing::debug!(%path, "not enough free space to rewrite a journal file");
                 true
             }
             Failed::Unsure(error) => {
-                tracing::warn!(%path, %error, "a journal file may have been written anew");
+                tracing::warn!(
+                    %path,
+                    %error,
+                    "journal file rewrite failed; the outcome is unknown"
+                );
                 true
             }
             Failed::Step(error) => {
-                tracing::warn!(%path, %error, "a journal file could not be written anew");
+                tracing::warn!(%path, %error, "failed to rewrite a journal file");
                 // Room may be there any moment.
                 if !matches!(error, VolumeError::NoSpace { .. }) {
                     left_alone.failed(id, self.env.clock.monotonic());
@@ -429,7 +433,7 @@ impl Rewriter {
                     self.files.count(*other);
                 }
                 freed = freed.saturating_sub(closed.len);
-                tracing::debug!(path = %path(id), freed, "a journal file was written anew");
+                tracing::debug!(path = %path(id), freed, "rewrote a journal file");
                 let logs = index.logs.iter();
                 let logs = logs.filter_map(|(log, all)| Some((*log, Segment::of(id, all)?)));
                 let logs: Vec<_> = logs.collect();
@@ -464,7 +468,7 @@ impl Rewriter {
     /// Removes a file that was to go while it was written anew.
     async fn remove_if(&self, doomed: bool, id: FileId) {
         if doomed && self.keeper.send(Job::Remove(id, None)).await.is_err() {
-            tracing::debug!("the keeper has ended; the next owner cleans up");
+            tracing::debug!("cleanup task has stopped; the shard's next owner will clean up");
         }
     }
 }

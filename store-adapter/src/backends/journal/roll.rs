@@ -104,13 +104,13 @@ impl Writer {
             StoreError::Fenced => StoreError::Fenced,
             other => StoreError::Offline(other.to_string()),
         };
-        tracing::warn!(shard = self.shard.id.0, %error, "the shard is closed");
+        tracing::warn!(shard = self.shard.id.0, %error, "closing the shard after an error");
         self.shard.queue.close(&closed);
         Err(match error {
             OwnedError::MaybeApplied(error) => error,
             error => VolumeError::Io {
                 path: path(id).to_string(),
-                what: "begin",
+                what: "create",
                 cause: error.to_string(),
             },
         })
@@ -178,7 +178,7 @@ async fn write_footer(current: &Current, index: &FileIndex) -> Option<u64> {
     match current.file.write_at(position, &parts).await {
         Ok(()) => Some(position.saturating_add(len as u64)),
         Err(error) => {
-            tracing::warn!(%error, "a journal file stays without a footer");
+            tracing::warn!(%error, "failed to write a journal file footer");
             None
         }
     }

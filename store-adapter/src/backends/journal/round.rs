@@ -157,7 +157,7 @@ impl Plan {
             Command::Replace(_, reply) => {
                 answer(
                     reply,
-                    Err(StoreError::Unsupported("batches in place of others")),
+                    Err(StoreError::Unsupported("replacing stored batches")),
                 );
             }
             Command::Close(reply)
@@ -190,7 +190,7 @@ impl Plan {
                 return StoreError::EndMismatch { end };
             }
         }
-        StoreError::Unavailable("a group of this log that was queued before failed".to_owned())
+        StoreError::Unavailable("an earlier queued write to this log failed".to_owned())
     }
 
     fn group(&mut self, table: &Table, ops: Vec<Op>, max: usize) -> Result<(), StoreError> {

@@ -95,11 +95,11 @@ impl End {
     pub(crate) fn tell(&self, path: &str) {
         if self.lost {
             let (at, bytes) = (self.data_end, self.torn_bytes);
-            let what = "acknowledged rounds are lost, which flush.policy=os did not sync";
+            let what = "acknowledged writes were lost because flush.policy=os had not synced them";
             tracing::error!(path, at, bytes, "{what}");
         } else if self.torn_bytes > 0 {
             let (at, bytes) = (self.data_end, self.torn_bytes);
-            let what = "the file ends within a round: a crash fell into its write, or it was cut";
+            let what = "ignoring an incomplete write at the end of the file (crash or truncation)";
             tracing::info!(path, at, bytes, "{what}");
         }
     }

@@ -122,7 +122,7 @@ impl Rewriter {
         for Asked { rewrite, reply } in asked {
             let id = rewrite.log;
             if logs.contains_key(&id) {
-                let twice = "the log is being compacted".to_owned();
+                let twice = "the log is already being compacted".to_owned();
                 answer(reply, Err(StoreError::Unavailable(twice)));
                 continue;
             }
@@ -203,7 +203,7 @@ impl Rewriter {
 
     /// Lets the logs go on behind a file that has to stay as it is.
     fn pass_over(&self, id: FileId, logs: &mut BTreeMap<LogId, Sifting>) {
-        tracing::debug!(path = %path(id), "a damaged journal file is not compacted");
+        tracing::debug!(path = %path(id), "compaction skipped a corrupt journal file");
         for one in logs.values_mut().filter(|one| !one.stopped) {
             let Some(behind) = self.segment(one, id) else {
                 continue;

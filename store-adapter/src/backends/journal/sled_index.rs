@@ -61,7 +61,9 @@ impl Drop for Open {
 /// Closes a database, which writes: where that can't be done sled panics.
 fn close(db: Option<sled::Db>) {
     if !dropped(db) {
-        tracing::warn!("the index can't be written; if it is damaged the journal is read instead");
+        tracing::warn!(
+            "failed to write the index on close; if it is corrupt, recovery will replay the journal"
+        );
     }
 }
 
@@ -108,15 +110,15 @@ impl SledIndex {
         let mut open = self.open.lock();
         let held = open.as_mut().map(|open| &mut open.db);
         let Some(held) = held else {
-            return Err(IndexError("it is not open".to_owned()));
+            return Err(IndexError("the database is not open".to_owned()));
         };
         let Some(db) = held.as_ref() else {
-            return Err(IndexError("it could not be opened".to_owned()));
+            return Err(IndexError("failed to open the database".to_owned()));
         };
         let error = match catch_unwind(AssertUnwindSafe(|| call(db))) {
             Ok(Ok(value)) => return Ok(value),
             Ok(Err(error)) => error.to_string(),
-            Err(_) => "it panicked".to_owned(),
+            Err(_) => "sled panicked".to_owned(),
         };
         close(held.take());
         set_aside(&self.dir, &error);
@@ -163,7 +165,7 @@ async fn open_on_thread(env: &Env, dir: &Path) -> Result<sled::Db, Unopened> {
     let path = dir.to_owned();
     let task = Box::pin(async move {
         if opened.send(open_or_set_aside(&path)).is_err() {
-            tracing::debug!("nobody waits for the index");
+            tracing::debug!("opened index dropped; the caller is gone");
         }
     });
     env.runtime.spawn_io("index-open", task).await;
@@ -208,7 +210,7 @@ fn open_or_set_aside(dir: &Path) -> Result<sled::Db, Unopened> {
             Ok(Ok(db)) => return Ok(db),
             Ok(Err(sled::Error::Io(error))) if is_busy(&error) => return Err(Unopened::Busy),
             Ok(Err(error)) => error.to_string(),
-            Err(_) => "it panicked".to_owned(),
+            Err(_) => "sled panicked".to_owned(),
         };
         set_aside(dir, &error);
     }
@@ -237,7 +239,16 @@ fn set_aside(dir: &Path, why: &str) {
     // Not `target`, which every line of a JSON log has.
     let aside = target.display();
     match moved {
-        Ok(()) => tracing::error!(why, %aside, "the index is set aside; the journal is read"),
-        Err(error) => tracing::error!(why, %aside, %error, "the index can't be set aside"),
+        Ok(()) => tracing::error!(
+            why,
+            %aside,
+            "moved the unusable index aside; it will be rebuilt from the journal"
+        ),
+        Err(error) => tracing::error!(
+            why,
+            %aside,
+            %error,
+            "failed to move the unusable index aside"
+        ),
     }
 }

@@ -172,7 +172,7 @@ async fn open_source(
 pub(crate) fn newer(id: FileId, version: u32) -> StoreError {
     let ours = super::file::FORMAT_VERSION;
     StoreError::Offline(format!(
-        "{}: journal format {version}, and this version reads up to {ours}; nothing was changed",
+        "{}: unsupported journal format {version} (newest supported: {ours}); nothing was changed",
         path(id)
     ))
 }
@@ -216,7 +216,7 @@ impl Source {
         }
         Err(StoreError::Corrupt {
             path: path(self.id).to_string(),
-            why: "the header of a journal file that holds batches is damaged; nothing was changed"
+            why: "the journal file has batches but its header is corrupt; nothing was changed"
                 .to_owned(),
         })
     }
@@ -378,14 +378,14 @@ pub(crate) async fn read_source(
         damaged: false,
     };
     if source.header.is_none() {
-        read.found_damaged("the header");
+        read.found_damaged("invalid header");
         if replay.is_none() {
             read_without_header(source, &mut read).await?;
         }
         return Ok(read);
     }
     if source.mended {
-        read.found_damaged("the header");
+        read.found_damaged("invalid header");
     }
     let file = source.open().await?;
     let footer = source.footer(&*file).await?;
@@ -475,7 +475,7 @@ async fn scan_source(
         match scanner.next().await.map_err(|error| volume_error(&error))? {
             Step::Round(round) => {
                 if let Some(at) = round.damaged_at {
-                    tracing::error!(path, at, "a journal file is damaged");
+                    tracing::error!(path, at, "journal file is corrupt");
                     read.damaged = true;
                 }
                 read.index.add_round(&round);

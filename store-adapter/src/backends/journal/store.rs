@@ -100,7 +100,7 @@ impl JournalStore {
         let turn = self.next_reader.fetch_add(1, Ordering::Relaxed);
         self.readers
             .get(turn % READERS)
-            .ok_or_else(|| StoreError::Offline("no reader".to_owned()))
+            .ok_or_else(|| StoreError::Offline("no reader task".to_owned()))
     }
 
     async fn read_range(&self, id: LogId, range: Range) -> Result<Vec<Passed>, StoreError> {
@@ -132,14 +132,14 @@ impl JournalStore {
     /// The one shard of all `ops`.
     fn shard_of(&self, ops: &[Op]) -> Result<Option<Arc<Shard>>, StoreError> {
         if ops.len() > OPS_MAX {
-            return Err(StoreError::Unsupported("a group of so many operations"));
+            return Err(StoreError::Unsupported("too many operations in one write"));
         }
         let mut shard: Option<Arc<Shard>> = None;
         for op in ops {
             let log = self.log(op.log())?;
             match &shard {
                 Some(shard) if shard.id != log.shard.id => {
-                    return Err(StoreError::Unsupported("a group over several shards"));
+                    return Err(StoreError::Unsupported("an atomic write across shards"));
                 }
                 Some(_) => {}
                 None => shard = Some(Arc::clone(&log.shard)),
@@ -199,7 +199,7 @@ impl JournalStore {
         let outcome = outcome.await;
         // Also after a failure: its queue says why.
         self.shards.write().insert(id, shard);
-        outcome.unwrap_or_else(|_| Err(StoreError::Offline("the writer has ended".to_owned())))
+        outcome.unwrap_or_else(|_| Err(StoreError::Offline("the writer has stopped".to_owned())))
     }
 
     /// Closes a shard and waits for the end of its writer.
@@ -207,7 +207,7 @@ impl JournalStore {
         if let Some(shard) = shard
             && let Err(error) = Self::ask(&shard, Command::Close).await
         {
-            tracing::debug!(shard = id.0, %error, "the shard was closed already");
+            tracing::debug!(shard = id.0, %error, "the shard was already closed");
         }
         task.0.await;
         self.registry.remove_shard(id);
@@ -243,7 +243,7 @@ impl JournalStore {
 
     async fn create_log(&self, id: LogId, name: &str, shard: ShardId) -> Result<(), StoreError> {
         if name.len() > NAME_MAX {
-            return Err(StoreError::Unsupported("so long a name"));
+            return Err(StoreError::Unsupported("the topic name is too long"));
         }
         let open = self.shards.read().get(&shard).cloned();
         let shard = open.ok_or_else(|| not_open(shard))?;

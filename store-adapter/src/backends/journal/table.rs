@@ -71,7 +71,7 @@ impl Entry {
         let header = append.batch.header();
         if header.base_offset != end || header.last_offset_delta < 0 {
             return Err(StoreError::Unsupported(
-                "a batch that is not stamped with the end of its log",
+                "a batch whose offsets do not continue from the log end offset",
             ));
         }
         self.bounds.end = header.last_offset().saturating_add(1);
@@ -231,7 +231,7 @@ impl Replay {
             self.frame(&found.frame, &found.payload, path, at);
         }
         for frame in &round.bad_batches {
-            let what = format!("the batch at offset {} is damaged", frame.base);
+            let what = format!("the batch at offset {} is corrupt", frame.base);
             self.damage(frame.log, frame.last().saturating_add(1), path, &what);
         }
         match (&round.ends, round.damaged_at) {
@@ -245,7 +245,7 @@ impl Replay {
                 }
             }
             (None, Some(at)) => {
-                let why = format!("batches may be lost at byte {at}");
+                let why = format!("batches may have been lost at byte {at}");
                 for log in self.table.keys() {
                     self.suspects.insert(*log, corrupt(path, &why));
                 }
@@ -301,7 +301,7 @@ impl Replay {
                 self.suspects.remove(&frame.log);
             }
             _ => {
-                let what = format!("no batch leads to offset {}", frame.base);
+                let what = format!("batches are missing before offset {}", frame.base);
                 self.damage(frame.log, end, path, &what);
             }
         }
@@ -361,7 +361,7 @@ pub(crate) fn from_catalogue(part: CatalogueEntry) -> Entry {
         last_epoch: part.last_epoch,
         damaged: part
             .damaged
-            .then(|| corrupt("the shard's journal", "it was found damaged before")),
+            .then(|| corrupt("the shard's journal", "an earlier recovery found it corrupt")),
         only_hole: false,
     }
 }

@@ -128,7 +128,10 @@ async fn run(files: Arc<Files>, mut plan: Plan, batches: mpsc::Sender<LogBatches
         match read(&files, file, &mut plan, &batches).await {
             Ok(true) => {}
             Ok(false) => return,
-            Err(error) => tracing::debug!(%error, "left to who reads log by log"),
+            Err(error) => tracing::debug!(
+                %error,
+                "bulk read failed; falling back to per-log reads"
+            ),
         }
     }
 }

@@ -187,9 +187,9 @@ impl Writer {
         {
             // The current file can grow on; the next round tries again. A full disk is said once.
             if matches!(error, VolumeError::NoSpace { .. }) {
-                tracing::debug!(%error, "cannot begin a journal file");
+                tracing::debug!(%error, "failed to roll to a new journal file");
             } else {
-                tracing::warn!(%error, "cannot begin a journal file");
+                tracing::warn!(%error, "failed to roll to a new journal file");
             }
         }
     }
@@ -239,7 +239,11 @@ impl Writer {
             Failure::Nothing(error) => error,
             Failure::Unsure(cause) => {
                 let path = path(self.current.id);
-                tracing::error!(%path, %cause, "a journal round failed; the file is left");
+                tracing::error!(
+                    %path,
+                    %cause,
+                    "group commit failed; no more writes will go to this journal file"
+                );
                 self.must_leave = true;
                 self.parts.files.distrust(self.current.id);
                 let known = (self.current.id, self.current.position);
@@ -279,7 +283,7 @@ impl Writer {
         loop {
             match self.claim.check().await {
                 Err(OwnedError::NotApplied(error)) if tries < CHECK_TRIES => {
-                    tracing::warn!(%error, "cannot read who owns the shard; trying again");
+                    tracing::warn!(%error, "failed to read the shard's owner; retrying");
                     self.parts.env.clock.sleep(CHECK_PAUSE).await;
                     tries += 1;
                 }
@@ -294,7 +298,11 @@ impl Writer {
             StoreError::Fenced => StoreError::Fenced,
             other => StoreError::Offline(other.to_string()),
         };
-        tracing::warn!(shard = self.shard.id.0, %error, "the shard is closed");
+        tracing::warn!(
+            shard = self.shard.id.0,
+            %error,
+            "closing the shard: ownership check failed"
+        );
         self.shard.queue.close(&shard_error);
         for pending in pending {
             pending.fail(if written {
@@ -450,7 +458,7 @@ impl Writer {
 
     pub(super) async fn keep(&self, job: Job) {
         if self.parts.keeper.send(job).await.is_err() {
-            tracing::debug!("the keeper has ended; the next owner cleans up");
+            tracing::debug!("cleanup task has stopped; the shard's next owner will clean up");
         }
     }
 }

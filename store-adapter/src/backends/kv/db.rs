@@ -173,7 +173,7 @@ impl Floor for Db {
         };
         match (keys::batch_of(&key), Meta::decode(&key, &value)) {
             (Some((_, base)), Some(meta)) => Ok(Some((base, meta))),
-            _ => Err(self.damaged(format!("the entry of the batch at {offset}"))),
+            _ => Err(self.damaged(format!("corrupt batch entry at or before offset {offset}"))),
         }
     }
 
@@ -182,7 +182,7 @@ impl Floor for Db {
         let range = keys::batch_key(birth, from)..keys::batch_key(birth, upto);
         self.each(range, |key, value| {
             let meta = Meta::decode(key, value);
-            let meta = meta.ok_or_else(|| self.damaged("the entry of a batch".to_owned()))?;
+            let meta = meta.ok_or_else(|| self.damaged("corrupt batch entry".to_owned()))?;
             sum = sum.saturating_add(u64::from(meta.len));
             Ok(true)
         })?;
@@ -195,12 +195,12 @@ impl Drop for Db {
         let db = self.tree.take();
         if self.is_broken() {
             // Closing waits for a thread that may be gone. The lock stays until the process ends.
-            tracing::warn!(path = self.path, "a database that panicked is left open");
+            tracing::warn!(path = self.path, "leaving the database open because sled panicked");
             std::mem::forget(db);
         } else if !dropped(db) {
             tracing::warn!(
                 path = self.path,
-                "the database can't be written while it is closed"
+                "failed to write the database while closing it"
             );
         }
     }

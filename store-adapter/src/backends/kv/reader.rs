@@ -214,7 +214,7 @@ impl Reader {
             let base = keys::batch_of(key).map(|(_, base)| base);
             let meta = Meta::decode(key, value);
             let (Some(base), Some(meta)) = (base, meta) else {
-                return Err(db.damaged(format!("log {}: the entry of a batch", self.log.id)));
+                return Err(db.damaged(format!("log {}: corrupt batch entry", self.log.id)));
             };
             if base != next {
                 return Err(missing(next));
@@ -229,7 +229,7 @@ impl Reader {
         let damaged = || {
             let log = self.log.id;
             db.damaged(format!(
-                "log {log}: the bytes of the batch at offset {base}"
+                "log {log}: the data of the batch at offset {base} is missing or corrupt"
             ))
         };
         let len = meta.len as usize;

@@ -131,7 +131,7 @@ pub(super) async fn refuse_journal(
                 .any(|file| file.name.strip_suffix(".log").is_some()) =>
         {
             Err(StoreError::Offline(format!(
-                "{dir}: the shard is a journal, and has not layout=kv"
+                "{dir}: the shard uses the journal layout; remove layout=kv from the store URL"
             )))
         }
         Err(error) if !error.is_not_found() => Err(volume_error(&error)),
@@ -144,7 +144,7 @@ pub(crate) async fn refuse_kv(volume: &Arc<dyn Volume>, shard: ShardId) -> Resul
     let path = rounds_path(shard);
     match volume.open(&path).await {
         Ok(_) => Err(StoreError::Offline(format!(
-            "{}: the shard has layout=kv, and is no journal",
+            "{}: the shard uses the kv layout; start the broker with --store 'sled:?layout=kv'",
             kv_dir(shard)
         ))),
         Err(error) if error.is_not_found() => Ok(()),
@@ -240,13 +240,13 @@ pub(super) fn look(db: &Db) -> Result<Found, StoreError> {
     let mut found = Found::default();
     if let Some(value) = db.get(keys::ROUND_KEY)? {
         let round = keys::decode_round(&value);
-        found.round = round.ok_or_else(|| db.damaged("the number of the last round".to_owned()))?;
+        found.round = round.ok_or_else(|| db.damaged("corrupt group commit number".to_owned()))?;
     }
     db.each(
         vec![keys::DELETED]..vec![keys::DELETED + 1],
         |key, value| {
             let birth = keys::deleted_of(key).filter(|_| keys::opened(key, value).is_some());
-            let birth = birth.ok_or_else(|| db.damaged("the entry of a deleted log".to_owned()))?;
+            let birth = birth.ok_or_else(|| db.damaged("corrupt deleted-log entry".to_owned()))?;
             found.next_birth = found.next_birth.max(birth + 1);
             found.deleted.insert(birth);
             Ok(true)
@@ -254,13 +254,13 @@ pub(super) fn look(db: &Db) -> Result<Found, StoreError> {
     )?;
     db.each(vec![keys::LOGS]..vec![keys::LOGS + 1], |key, value| {
         let log = keys::log_of(key).zip(keys::decode_log(key, value));
-        let (log, entry) = log.ok_or_else(|| db.damaged("the entry of a log".to_owned()))?;
+        let (log, entry) = log.ok_or_else(|| db.damaged("corrupt log entry".to_owned()))?;
         found.next_birth = found.next_birth.max(entry.birth + 1);
         found.table.insert(log, entry);
         Ok(true)
     })?;
     if found.round == 0 && !(found.table.is_empty() && found.deleted.is_empty()) {
-        return Err(db.damaged("the number of the last round is gone".to_owned()));
+        return Err(db.damaged("the group commit number is missing".to_owned()));
     }
     check_batches(db, &mut found)?;
     Ok(found)
@@ -294,7 +294,7 @@ fn check_batches(db: &Db, found: &mut Found) -> Result<(), StoreError> {
         |key, value| {
             let batch = keys::batch_of(key).zip(Meta::decode(key, value));
             let ((birth, base), meta) =
-                batch.ok_or_else(|| db.damaged("the entry of a batch".to_owned()))?;
+                batch.ok_or_else(|| db.damaged("corrupt batch entry".to_owned()))?;
             match walks.get_mut(&birth) {
                 Some(walk) => {
                     if meta.last < walk.entry.bounds.start {
@@ -303,7 +303,7 @@ fn check_batches(db: &Db, found: &mut Found) -> Result<(), StoreError> {
                     walk.step(db, base, &meta)?;
                 }
                 None if found.deleted.contains(&birth) => {}
-                None => return Err(db.damaged("a batch of no log".to_owned())),
+                None => return Err(db.damaged("a batch belongs to an unknown log".to_owned())),
             }
             Ok(true)
         },
@@ -358,11 +358,11 @@ impl Walk<'_> {
     }
 
     fn damaged(&self, db: &Db, offset: i64) -> StoreError {
-        db.damaged(format!("log {}: no batch at offset {offset}", self.log))
+        db.damaged(format!("log {}: missing or invalid batch at offset {offset}", self.log))
     }
 }
 
 /// An error for a database that does not answer.
 pub(super) fn ended(shard: ShardId) -> StoreError {
-    damaged(&kv_dir(shard), "opening it panicked")
+    damaged(&kv_dir(shard), "sled panicked while opening the database")
 }

@@ -50,7 +50,7 @@ pub(super) async fn refuse_newer(
     };
     match version(&head.map_err(|error| volume_error(&error))?) {
         Some(found) if found > FORMAT_VERSION => Err(StoreError::Offline(format!(
-            "{path}: kv format {found}, and this version reads up to {FORMAT_VERSION}; nothing \
+            "{path}: unsupported kv format {found} (newest supported: {FORMAT_VERSION}); nothing \
              was changed"
         ))),
         _ => Ok(()),
@@ -83,7 +83,7 @@ impl Rounds {
                 begin(volume, &file, &path).await?;
                 0
             }
-            _ => return Err(damaged(&path, "it is damaged")),
+            _ => return Err(damaged(&path, "the file is corrupt")),
         };
         Ok(Self { file, acknowledged })
     }
@@ -136,7 +136,7 @@ pub(super) async fn counted(
     match found.map_err(|error| volume_error(&error))? {
         Some(Some(round)) => Ok(round),
         Some(None) if is_new => Ok(0),
-        _ => Err(damaged(&path, "it is damaged")),
+        _ => Err(damaged(&path, "the file is corrupt")),
     }
 }
 
@@ -146,15 +146,15 @@ pub(super) fn reaches(shard: ShardId, found: u64, acknowledged: u64) -> Result<(
         return Ok(());
     }
     let why = format!(
-        "the database ends with round {found}, and {} says that round {acknowledged} was \
-         acknowledged",
+        "the database ends at group commit {found}, but {} records that group commit \
+         {acknowledged} was acknowledged",
         rounds_path(shard)
     );
     Err(damaged(&kv_dir(shard), &why))
 }
 
 fn gone(path: &VolumePath) -> StoreError {
-    damaged(path, "it is gone, and the database is not")
+    damaged(path, "the file is missing, but the database exists")
 }
 
 fn slot_of(round: u64) -> usize {

@@ -391,7 +391,7 @@ fn appended(mut entry: Entry, append: &Append, max: usize) -> Result<(Entry, Met
     let header = append.batch.header();
     if header.base_offset != end || header.last_offset_delta < 0 {
         return Err(StoreError::Unsupported(
-            "a batch that is not stamped with the end of its log",
+            "a batch whose offsets do not continue from the log end offset",
         ));
     }
     let crc = crc32c::crc32c(append.batch.head());

@@ -111,14 +111,14 @@ impl KvStore {
     /// The one shard of all `ops`.
     fn shard_of(&self, ops: &[Op]) -> Result<Option<Arc<Shard>>, StoreError> {
         if ops.len() > OPS_MAX {
-            return Err(StoreError::Unsupported("a group of so many operations"));
+            return Err(StoreError::Unsupported("too many operations in one write"));
         }
         let mut shard: Option<Arc<Shard>> = None;
         for op in ops {
             let log = self.log(op.log())?;
             match &shard {
                 Some(shard) if shard.id != log.shard.id => {
-                    return Err(StoreError::Unsupported("a group over several shards"));
+                    return Err(StoreError::Unsupported("an atomic write across shards"));
                 }
                 Some(_) => {}
                 None => shard = Some(Arc::clone(&log.shard)),
@@ -136,7 +136,7 @@ impl KvStore {
         let log = self.log(id)?;
         let turn = self.next_reader.fetch_add(1, Ordering::Relaxed);
         let task = self.readers.get(turn % READERS);
-        let task = task.ok_or_else(|| StoreError::Offline("no reader".to_owned()))?;
+        let task = task.ok_or_else(|| StoreError::Offline("no reader task".to_owned()))?;
         let registry = Arc::clone(&self.registry);
         reader::ask(task, move || read(Reader { log, registry })).await
     }
@@ -190,7 +190,7 @@ impl KvStore {
         if let Some(shard) = shard
             && let Err(error) = Self::ask(&shard, Command::Close).await
         {
-            tracing::debug!(shard = id.0, %error, "the shard was closed already");
+            tracing::debug!(shard = id.0, %error, "the shard was already closed");
         }
         task.0.await;
         self.registry.remove_shard(id);
@@ -215,7 +215,7 @@ impl KvStore {
 
     async fn create_log(&self, id: LogId, name: &str, shard: ShardId) -> Result<(), StoreError> {
         if name.len() > NAME_MAX {
-            return Err(StoreError::Unsupported("so long a name"));
+            return Err(StoreError::Unsupported("the topic name is too long"));
         }
         let open = self.shards.read().get(&shard).cloned();
         let shard = open.ok_or_else(|| not_open(shard))?;

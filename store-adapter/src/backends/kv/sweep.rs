@@ -61,7 +61,7 @@ fn remove(db: &Db, birth: u64, start: i64, changes: &mut Changes) -> Result<bool
     db.each(range, |key, value| {
         let batch = keys::batch_of(key).zip(Meta::decode(key, value));
         let ((_, base), meta) =
-            batch.ok_or_else(|| db.damaged("the entry of a batch".to_owned()))?;
+            batch.ok_or_else(|| db.damaged("corrupt batch entry".to_owned()))?;
         if meta.last >= start {
             return Ok(false);
         }

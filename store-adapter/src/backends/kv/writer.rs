@@ -166,7 +166,7 @@ impl Writer {
             match refused {
                 Some(error) => queued.command.refuse(error.clone()),
                 None if self.is_stale(&queued.command) => {
-                    let why = "the log was compacted meanwhile".to_owned();
+                    let why = "the log was compacted concurrently".to_owned();
                     queued.command.refuse(StoreError::Unavailable(why));
                 }
                 None => broken = plan.add(queued, &*self.db).err(),
@@ -205,7 +205,7 @@ impl Writer {
         if written {
             let changes = std::mem::take(&mut round.changes);
             if let Err(error) = self.write(changes).await {
-                tracing::error!(shard = self.shard.id.0, %error, "a round failed");
+                tracing::error!(shard = self.shard.id.0, %error, "group commit failed");
                 self.shard.refuse(&error);
                 fail(round.pending, &StoreError::Uncertain { fenced: false });
                 return;
@@ -252,7 +252,7 @@ impl Writer {
         loop {
             match self.claim.check().await {
                 Err(OwnedError::NotApplied(error)) if tries < CHECK_TRIES => {
-                    tracing::warn!(%error, "cannot read who owns the shard; trying again");
+                    tracing::warn!(%error, "failed to read the shard's owner; retrying");
                     self.env.clock.sleep(CHECK_PAUSE).await;
                     tries += 1;
                 }
@@ -267,7 +267,11 @@ impl Writer {
             StoreError::Fenced => StoreError::Fenced,
             other => StoreError::Offline(other.to_string()),
         };
-        tracing::warn!(shard = self.shard.id.0, %error, "the shard is closed");
+        tracing::warn!(
+            shard = self.shard.id.0,
+            %error,
+            "closing the shard: ownership check failed"
+        );
         self.shard.queue.close(&shard_error);
         if written {
             fail(pending, &StoreError::Uncertain { fenced });

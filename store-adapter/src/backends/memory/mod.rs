@@ -151,7 +151,7 @@ impl MemoryStore {
                 }
                 if header.base_offset != append.expect_end || header.last_offset_delta < 0 {
                     return Err(StoreError::Unsupported(
-                        "a batch that is not stamped with the end of its log",
+                        "a batch whose offsets do not continue from the log end offset",
                     ));
                 }
                 state.bounds.end = header.last_offset().saturating_add(1);

@@ -23,10 +23,10 @@ pub enum BatchError {
     #[error("truncated batch")]
     Truncated,
     /// The length field is below what a batch can have.
-    #[error("batch length {0}")]
+    #[error("invalid batch length {0}")]
     BadLength(i32),
     /// Not magic 2.
-    #[error("magic {0}")]
+    #[error("unsupported magic byte {0}; expected 2")]
     Magic(i8),
     /// The CRC-32C over attributes to end does not match.
     #[error("CRC mismatch")]

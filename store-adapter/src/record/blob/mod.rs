@@ -20,28 +20,28 @@ const THROUGH_PRODUCER_ID: usize = 51;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BlobError {
     /// There are no bytes at all.
-    #[error("no records")]
+    #[error("the record set is empty")]
     Empty,
     /// There is not one whole batch.
-    #[error("no complete batch")]
+    #[error("the record set contains no complete batch")]
     Truncated,
     /// A length field that no batch can have.
-    #[error("batch length {0}")]
+    #[error("invalid batch length {0}")]
     BadLength(i32),
     /// A magic that no format has.
-    #[error("magic {0} is not known")]
+    #[error("unknown magic byte {0}")]
     UnknownMagic(i8),
     /// A message set of magic 0 or 1.
-    #[error("magic {0} is no longer accepted")]
+    #[error("message format v{0} is not supported; use message format v2")]
     OldMagic(i8),
     /// A whole batch by its length, but without room for the fields of its header.
-    #[error("batch of {0} bytes has no complete header")]
+    #[error("the batch of {0} bytes is too short to contain a header")]
     NoHeader(usize),
     /// zstd from a client whose version of Produce does not have it.
-    #[error("zstd is not allowed in this version")]
+    #[error("zstd compression requires Produce version 7 or later")]
     Zstd,
     /// More than one batch.
-    #[error("more than one batch")]
+    #[error("the record set contains more than one batch")]
     SeveralBatches,
 }
 

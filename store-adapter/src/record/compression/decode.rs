@@ -144,7 +144,10 @@ impl<'a> Snappy<'a> {
             return Err(io::Error::other(UnpackError::TooLarge { max: self.max }));
         }
         if len / SNAPPY_RATIO_MAX > block.len() {
-            let why = format!("{len} bytes from {}", block.len());
+            let why = format!(
+                "a snappy block of {} bytes cannot decompress to the declared {len} bytes",
+                block.len()
+            );
             return Err(io::Error::other(why));
         }
         self.block.set_position(0);

@@ -24,7 +24,7 @@ const SNAPPY_JAVA_HEADER: &[u8; 16] = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum UnpackError {
     /// A codec that is not defined.
-    #[error("compression codec {0} is not defined")]
+    #[error("unknown compression codec {0}")]
     UnknownCodec(u8),
     /// More bytes than the limit.
     #[error("the records decompress to more than {max} bytes; send smaller batches")]

@@ -23,25 +23,25 @@ pub enum RecordFault {
     #[error("the batch is compressed")]
     Compressed,
     /// The count of the batch header is negative, or more than its bytes can hold.
-    #[error("record count {0} does not fit the batch")]
+    #[error("record count {0} is negative or too large for the batch")]
     Count(i32),
     /// The record's length is negative or goes beyond the batch.
-    #[error("record length does not fit the batch")]
+    #[error("record length is negative or extends past the end of the batch")]
     Length,
     /// A field goes beyond the record.
-    #[error("field does not fit the record")]
+    #[error("a field extends past the end of the record")]
     Field,
     /// A varint of too many bytes.
     #[error("varint is too long")]
     Varint,
     /// The number of headers is negative or more than the record can hold.
-    #[error("header count does not fit the record")]
+    #[error("header count is negative or too large for the record")]
     HeaderCount,
     /// A header without key.
     #[error("header key is null")]
     HeaderKey,
     /// Bytes that belong to no field, in the record or behind the last record.
-    #[error("bytes are left over")]
+    #[error("unexpected trailing bytes")]
     LeftOver,
 }
 

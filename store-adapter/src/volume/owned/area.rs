@@ -103,9 +103,9 @@ impl PresentOwner {
         check_sum(bytes).map_err(|error| error.to_string())?;
         let file: CurrentFile = serde_json::from_slice(bytes).map_err(|e| e.to_string())?;
         let epoch = OwnerEpoch::from_str(&file.epoch)
-            .map_err(|()| format!("{:?} is not an owner epoch", file.epoch))?;
+            .map_err(|()| format!("{:?} is not a valid owner epoch", file.epoch))?;
         let broker = BrokerId::from_name(&file.broker)
-            .ok_or_else(|| format!("{:?} is not a broker", file.broker))?;
+            .ok_or_else(|| format!("{:?} is not a valid broker name", file.broker))?;
         Ok(Self {
             epoch,
             broker,

@@ -101,7 +101,7 @@ impl Claim {
             Some(_) => Err(OwnedError::Stale),
             None => Err(OwnedError::Damaged {
                 path: super::current_path(self.area).to_string(),
-                why: "it is gone, though the area was taken over".to_owned(),
+                why: "the ownership file disappeared after the takeover".to_owned(),
             }),
         }
     }
@@ -215,8 +215,8 @@ impl Claim {
                 self.mark(target).await.map_err(OwnedError::NotApplied)?;
                 return Ok(Some(bytes));
             }
-            Some(_) => "it is empty, though it was written before",
-            None => "it is missing, though it was written before",
+            Some(_) => "the file was written earlier but is now empty",
+            None => "the file was written earlier but is now missing",
         };
         if self.is_marked(target).await? {
             return Err(damaged(target, why));
@@ -236,7 +236,7 @@ impl Claim {
             if len > max {
                 return Ok(Err(damaged(
                     target,
-                    &format!("{len} bytes, more than {max}"),
+                    &format!("the file is {len} bytes, which exceeds the limit of {max}"),
                 )));
             }
             let bytes = file
@@ -404,7 +404,7 @@ impl Claim {
     /// Unlinks a ticket that will not be renamed, now or before the next read or write.
     pub(super) async fn discard(&self, ticket: &Ticket) {
         if let Err(error) = remove_if_there(self.volume(), &ticket.path).await {
-            tracing::debug!(%error, "a ticket stays for now");
+            tracing::debug!(%error, "failed to remove a temporary file; will retry");
             self.leftover.lock().insert(ticket.path.clone());
         }
     }

@@ -35,10 +35,10 @@ const CURRENT_MAX: u64 = 64 * 1024;
 pub enum OwnedError {
     /// Another epoch owns the area. What was read of it before is out of date; whether the write
     /// that found out took effect is unknown, and is the new owner's to know.
-    #[error("the area is owned by another epoch")]
+    #[error("another broker process has taken ownership of these files")]
     Stale,
     /// A file can't be what was written: it must not be overwritten by a guess.
-    #[error("{path} is damaged: {why}")]
+    #[error("{path} is corrupt: {why}")]
     Damaged {
         /// The file.
         path: String,
@@ -46,10 +46,10 @@ pub enum OwnedError {
         why: String,
     },
     /// It failed and left no trace.
-    #[error("not applied: {0}")]
+    #[error("{0} (nothing was changed)")]
     NotApplied(#[source] VolumeError),
     /// It failed and may have taken effect: read the target again before the next decision.
-    #[error("maybe applied: {0}")]
+    #[error("{0} (the change may have taken effect)")]
     MaybeApplied(#[source] VolumeError),
 }
 

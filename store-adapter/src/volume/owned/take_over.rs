@@ -182,7 +182,7 @@ impl OwnedFiles {
             if epoch < claim.epoch()
                 && let Err(error) = remove_if_there(self.volume(), &dir.join(name)).await
             {
-                tracing::debug!(%error, "an old claim stays");
+                tracing::debug!(%error, "failed to remove an old ownership claim file");
             }
         }
     }

@@ -39,7 +39,7 @@ fn what_is_changed_over_a_volume_is_seen_there_only() {
         }
         let over = Overlay::new(Arc::clone(&below));
         let taken = over.create_new(&path("d/a")).await.unwrap_err();
-        assert_eq!(taken.to_string(), "d/a: exists already");
+        assert_eq!(taken.to_string(), "d/a: already exists");
         let file = over.open(&path("d/a")).await.unwrap();
         assert!(file.write_at(0, &[Bytes::from_static(b"x")]).await.is_err());
         file.sync_data().await.unwrap();
