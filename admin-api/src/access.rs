@@ -54,12 +54,12 @@ impl Token {
         let text = text.trim();
         if !(TOKEN_LEN_MIN..=TOKEN_LEN_MAX).contains(&text.len()) {
             return Err(format!(
-                "a token has {TOKEN_LEN_MIN} to {TOKEN_LEN_MAX} bytes, this one {}",
+                "the token must be {TOKEN_LEN_MIN} to {TOKEN_LEN_MAX} bytes long, not {}",
                 text.len()
             ));
         }
         if !text.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Err("a token has printable ASCII characters only".to_owned());
+            return Err("the token must be printable ASCII without spaces".to_owned());
         }
         Ok(Self(text.into()))
     }
@@ -115,7 +115,7 @@ pub(crate) async fn guard(State(app): State<App>, mut request: Request, next: Ne
         let _place = match places.try_acquire() {
             Ok(place) => Some(place),
             Err(_) if probe => None,
-            Err(_) => return Err(Problem::later("too many requests are being answered")),
+            Err(_) => return Err(Problem::later("too many concurrent requests; retry later")),
         };
         Ok(next.run(request).await)
     };
@@ -124,7 +124,7 @@ pub(crate) async fn guard(State(app): State<App>, mut request: Request, next: Ne
         biased;
         answered = answered => answered,
         () = late => Err(Problem::later(
-            "the request took more than 30 s; what it began goes on",
+            "the request timed out after 30 s; an action that it started may still complete",
         )),
     };
     let mut response = answered.unwrap_or_else(Problem::into_response);
@@ -173,7 +173,7 @@ fn foreign(request: &Request) -> Option<Problem> {
     };
     (!loopback).then(|| {
         Problem::forbidden(
-            "without --admin-token-file only a loopback host may be named, such as 127.0.0.1",
+            "without --admin-token-file, the Host header must be localhost or a loopback address",
         )
     })
 }

@@ -63,9 +63,9 @@ pub(crate) enum Effect {
 impl Effect {
     fn text(self) -> &'static str {
         match self {
-            Self::Changed => "a request changed something",
-            Self::Nothing => "a request changed nothing",
-            Self::Unknown => "a request may have changed something",
+            Self::Changed => "admin request changed state",
+            Self::Nothing => "admin request made no change",
+            Self::Unknown => "admin request may have changed state",
         }
     }
 }

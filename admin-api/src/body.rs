@@ -37,7 +37,8 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
             .map_err(|_| Problem::too_large())?;
         let text = if bytes.is_empty() { &b"{}"[..] } else { &bytes };
         let content = serde_json::from_slice(text);
-        let content = content.map_err(|error| Problem::bad_request(format!("body: {error}")))?;
+        let content = content
+            .map_err(|error| Problem::bad_request(format!("invalid request body: {error}")))?;
         Ok(Self {
             content,
             who: audit::caller(&parts),
@@ -52,7 +53,7 @@ pub(crate) fn reason(given: Option<String>) -> Result<Option<String>, Problem> {
         .as_ref()
         .is_some_and(|reason| reason.len() > REASON_MAX)
     {
-        let allowed = format!("at most {REASON_MAX} bytes");
+        let allowed = format!("must be at most {REASON_MAX} bytes");
         return Err(Problem::invalid("reason", allowed));
     }
     Ok(given)

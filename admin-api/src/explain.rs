@@ -191,10 +191,11 @@ impl Known {
         let live = matches!(standing, "ongoing" | "deciding" | "queued");
         let next = match (owner, standing) {
             (Some((id, entry)), _) if live => next(views, id, entry, now_ms),
-            (_, "unknown") => Next::nothing("its coordinator can't be asked now, so nobody knows"),
-            _ => {
-                Next::nothing("nothing ends it: its coordinator does not know that it is open here")
-            }
+            (_, "unknown") => Next::nothing("The coordinator could not confirm its state."),
+            _ => Next::nothing(
+                "It will not end on its own: the coordinator has no record of it on this \
+                 partition.",
+            ),
         };
         let entry = owner.map(|(_, entry)| entry).filter(|_| live);
         let start_ms = entry.and_then(|entry| entry.start_ms);
@@ -227,7 +228,7 @@ impl Known {
         let held_back = view.high_watermark.saturating_sub(view.last_stable);
         let summary = match &holder {
             None => format!(
-                "Nothing is held back: readers of committed records see everything below {}.",
+                "Nothing is held back. The last stable offset equals the high watermark ({}).",
                 view.last_stable
             ),
             Some(holder) => sentence(holder, held_back),

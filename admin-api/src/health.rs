@@ -19,10 +19,10 @@ use crate::query::Params;
 use crate::{Problem, Views};
 
 /// What stands for a reason that the caller may not know.
-const WITHHELD: &str = "why is told to who may ask";
+const WITHHELD: &str = "reason withheld from unauthorized callers";
 
 /// What is said of a name that is to be left out.
-const NO_CHECK: &str = "no such check, nothing is left out";
+const NO_CHECK: &str = "unknown check, ignored";
 
 /// One thing that readiness depends on.
 #[derive(Debug, Clone, PartialEq, Eq)]

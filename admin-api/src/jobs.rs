@@ -16,11 +16,11 @@ impl App {
         let app = self.clone();
         let job = move || {
             if !done.is_closed() && done.send(job(&app)).is_err() {
-                tracing::debug!("nobody waits for this answer any more");
+                tracing::debug!("admin request was canceled; discarding the response");
             }
         };
         if !self.txns.work(Box::new(job)) {
-            return Err(Problem::later("too many requests wait to be worked on"));
+            return Err(Problem::later("too many queued requests; retry later"));
         }
         wait.await.map_err(|_| stopping())
     }
@@ -33,7 +33,7 @@ impl App {
         let (done, wait) = oneshot::channel();
         let task = async move {
             if done.send(work.await).is_err() {
-                tracing::debug!("nobody waits for what was carried out any more");
+                tracing::debug!("admin action finished after its request was canceled");
             }
         };
         self.txns.spawn(Box::pin(task));
@@ -42,5 +42,5 @@ impl App {
 }
 
 fn stopping() -> Problem {
-    Problem::later("the broker stops")
+    Problem::later("the broker is shutting down")
 }

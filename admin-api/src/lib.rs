@@ -128,7 +128,7 @@ fn router_starting(views: Arc<dyn Views>, token: Option<Token>) -> Router {
     Router::new()
         .route("/livez", get(health::livez))
         .route("/readyz", get(health::readyz))
-        .fallback(|| async { Problem::later("the broker has not started yet; see /readyz") })
+        .fallback(|| async { Problem::later("the broker is still starting; see /readyz") })
         .layer(from_fn_with_state(token, access::know))
         .with_state(views)
 }

@@ -12,30 +12,30 @@ use utoipa::ToSchema;
 use crate::query::Segments;
 use crate::views::{KafkaCode, NoPartition};
 
-/// An error of the admin surface.
+/// An error response, in the problem details format of RFC 9457.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Problem {
-    /// What kind of problem: where that is explained.
+    /// Problem type: a path on this port that explains it.
     #[serde(rename = "type")]
     kind: String,
-    /// The HTTP status.
+    /// HTTP status code.
     status: u16,
-    /// What kind of problem.
+    /// Short name of the problem type.
     #[schema(value_type = String)]
     title: &'static str,
-    /// What is wrong this time.
+    /// Explanation of this particular error.
     detail: String,
-    /// The code that a Kafka client would be told.
+    /// The error code that a Kafka client would receive.
     #[serde(skip_serializing_if = "Option::is_none")]
     kafka_error_code: Option<i16>,
-    /// The name of that code.
+    /// Name of the Kafka error code.
     #[serde(skip_serializing_if = "Option::is_none")]
     kafka_error_name: Option<String>,
-    /// Whether the same request may succeed later.
+    /// True if the same request may succeed later.
     #[serde(skip_serializing_if = "Option::is_none")]
     retriable: Option<bool>,
-    /// Parameters that are not allowed.
+    /// The rejected parameters or body fields.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     invalid_params: Vec<InvalidParam>,
     #[serde(skip)]
@@ -46,60 +46,63 @@ pub struct Problem {
 const KINDS: [(&str, &str); 15] = [
     (
         "Bad request",
-        "The request can't be understood; the detail says where. Nothing was done.",
+        "The request is malformed and had no effect. The detail field describes the error.",
     ),
     (
         "Body too large",
-        "A body has at most 64 KiB. Nothing was done.",
+        "The request body exceeds 64 KiB. The request had no effect.",
     ),
     (
         "Conflict",
-        "What is asked for does not fit what is: nothing is open, or it is decided already.",
+        "The current state forbids the request. For example, no transaction is open to abort.",
     ),
     (
         "Damaged",
-        "A file on the volume is damaged and has to be repaired; /readyz?verbose names it.",
+        "A file in the data directory is corrupt and must be repaired. See /readyz?verbose.",
     ),
     (
         "Forbidden",
-        "Without a token only requests that name a loopback host are answered.",
+        "Without --admin-token-file, the Host header must be localhost or a loopback address.",
     ),
     (
         "Internal error",
-        "A defect of the broker. Its log has more.",
+        "The broker hit an unexpected error. See the broker log for details.",
     ),
     (
         "Invalid parameter",
-        "A parameter or field has a value that is not allowed, or is not known.",
+        "A parameter or body field is unknown or has an invalid value. See invalidParams.",
     ),
     (
         "Method not allowed",
-        "The path does not have that method; /openapi.json lists what it has.",
+        "The path does not support this HTTP method. See /openapi.json.",
     ),
     (
         "Not available now",
-        "It passes by itself, as a slot that is being read. Try again.",
+        "The broker is temporarily unable to respond, for example while loading. Retry later.",
     ),
     (
         "Not found",
-        "There is no such path, transactional id, topic, partition, group or fault.",
+        "The path, transactional id, topic, partition, group or fault does not exist.",
     ),
     (
         "Not live",
-        "The process makes no progress and should be restarted.",
+        "The broker is not making progress and should be restarted.",
     ),
-    ("Not ready", "The process can't serve anything now."),
+    (
+        "Not ready",
+        "The broker cannot serve clients. See /readyz?verbose.",
+    ),
     (
         "Precondition failed",
-        "What the caller looked at has changed. Look again before acting.",
+        "The transaction has changed since you read it. Read it again before retrying.",
     ),
     (
         "Unauthorized",
-        "The token of --admin-token-file is needed: Authorization: Bearer TOKEN.",
+        "Send the token from --admin-token-file as Authorization: Bearer TOKEN.",
     ),
     (
         "Unsupported media type",
-        "A body must be JSON and say so: Content-Type: application/json.",
+        "A POST request must have the header Content-Type: application/json.",
     ),
 ];
 
@@ -111,8 +114,7 @@ fn slug(title: &str) -> String {
 /// What a kind of problem means.
 pub(crate) async fn kind(Segments(kind): Segments<String>) -> Result<String, Problem> {
     let found = KINDS.iter().find(|(title, _)| slug(title) == kind);
-    let (title, text) =
-        found.ok_or_else(|| Problem::no_such("there is no such kind of problem"))?;
+    let (title, text) = found.ok_or_else(|| Problem::no_such("unknown problem type"))?;
     Ok(format!("{title}\n\n{text}\n"))
 }
 
@@ -124,12 +126,12 @@ enum Also {
     RetryAfter,
 }
 
-/// A parameter that is not allowed.
+/// A rejected parameter or body field.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub(crate) struct InvalidParam {
-    /// Its name.
+    /// Name of the parameter or field.
     name: String,
-    /// What is allowed.
+    /// Why it was rejected.
     reason: String,
 }
 
@@ -150,7 +152,7 @@ impl Problem {
 
     /// Such a path is not served.
     pub fn not_found() -> Self {
-        let detail = "served are /, /api/v1/..., /openapi.json, /livez, /readyz and /metrics";
+        let detail = "unknown path; try /, /api/v1/..., /openapi.json, /livez, /readyz or /metrics";
         Self::no_such(detail)
     }
 
@@ -161,7 +163,7 @@ impl Problem {
 
     /// The path does not have that method.
     pub fn method_not_allowed() -> Self {
-        let detail = "this path does not have that method; /openapi.json lists what it has";
+        let detail = "this path does not support the HTTP method; see /openapi.json";
         Self::new(StatusCode::METHOD_NOT_ALLOWED, "Method not allowed", detail)
     }
 
@@ -184,7 +186,8 @@ impl Problem {
 
     /// The request has not shown that it may.
     pub fn unauthorized() -> Self {
-        let detail = "the token of --admin-token-file is needed: Authorization: Bearer TOKEN";
+        let detail = "missing or invalid token; send the token from --admin-token-file as \
+                      Authorization: Bearer TOKEN";
         let mut problem = Self::new(StatusCode::UNAUTHORIZED, "Unauthorized", detail);
         problem.also = Also::Authenticate;
         problem
@@ -197,13 +200,13 @@ impl Problem {
 
     /// The body is longer than is read.
     pub fn too_large() -> Self {
-        let detail = "the body is longer than 64 KiB";
+        let detail = "the request body exceeds 64 KiB";
         Self::new(StatusCode::PAYLOAD_TOO_LARGE, "Body too large", detail)
     }
 
     /// The body is not JSON.
     pub fn unsupported_media() -> Self {
-        let detail = "a POST must say Content-Type: application/json, also without a body";
+        let detail = "a POST request requires Content-Type: application/json, even without a body";
         let status = StatusCode::UNSUPPORTED_MEDIA_TYPE;
         Self::new(status, "Unsupported media type", detail)
     }
@@ -285,13 +288,11 @@ impl Problem {
 impl From<NoPartition> for Problem {
     fn from(reason: NoPartition) -> Self {
         match reason {
-            NoPartition::UnknownTopic => Self::no_such("there is no such topic"),
-            NoPartition::UnknownPartition => {
-                Self::no_such("the topic has no partition of that number")
-            }
+            NoPartition::UnknownTopic => Self::no_such("the topic does not exist"),
+            NoPartition::UnknownPartition => Self::no_such("the partition does not exist"),
             NoPartition::Damaged => Self::unavailable(
                 "Damaged",
-                "the topic's files are damaged; /readyz?verbose names them".to_owned(),
+                "the topic's files are corrupt; see /readyz?verbose".to_owned(),
             ),
             NoPartition::Unavailable(why) => Self::later(why),
         }

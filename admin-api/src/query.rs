@@ -41,13 +41,13 @@ impl Params {
         let not_text = |pair: &&str| percent_decode_str(pair).decode_utf8().is_err();
         if let Some(pair) = raw.find(not_text) {
             let name = pair.split('=').next().unwrap_or_default();
-            return Err(Problem::invalid(name, "its bytes must be UTF-8"));
+            return Err(Problem::invalid(name, "must be valid UTF-8"));
         }
         for (name, _) in &pairs {
             if !known.contains(&name.as_str()) {
                 let known = match known {
-                    [] => "this path has no parameters".to_owned(),
-                    known => format!("known are {}", known.join(", ")),
+                    [] => "unknown parameter; this path accepts none".to_owned(),
+                    known => format!("unknown parameter; expected one of {}", known.join(", ")),
                 };
                 return Err(Problem::invalid(name, known));
             }
@@ -67,7 +67,7 @@ impl Params {
         let first = values.next();
         match values.next() {
             None => Ok(first),
-            Some(_) => Err(Problem::invalid(name, "it may be given once")),
+            Some(_) => Err(Problem::invalid(name, "must not be repeated")),
         }
     }
 
@@ -90,7 +90,7 @@ impl Params {
     /// A number that may be negative.
     pub(crate) fn signed(&self, name: &str) -> Result<Option<i64>, Problem> {
         let number = self.one(name)?.map(str::parse::<i64>).transpose();
-        number.map_err(|_| Problem::invalid(name, "it must be a whole number"))
+        number.map_err(|_| Problem::invalid(name, "must be an integer"))
     }
 
     /// Whether something is asked for: `true` or `false`, and without a value true.
@@ -98,7 +98,7 @@ impl Params {
         match self.one(name)? {
             None | Some("false") => Ok(false),
             Some("" | "true") => Ok(true),
-            Some(_) => Err(Problem::invalid(name, "it must be true or false")),
+            Some(_) => Err(Problem::invalid(name, "must be true or false")),
         }
     }
 
@@ -106,7 +106,7 @@ impl Params {
     pub(crate) fn page(&self, order: &str) -> Result<PageAsk, Problem> {
         let size = self.number("page_size")?.unwrap_or(PAGE_SIZE);
         if !(1..=PAGE_SIZE_MAX).contains(&size) {
-            let allowed = format!("it must be 1 to {PAGE_SIZE_MAX}");
+            let allowed = format!("must be between 1 and {PAGE_SIZE_MAX}");
             return Err(Problem::invalid("page_size", allowed));
         }
         let after = self.after(order)?;
@@ -118,7 +118,7 @@ impl Params {
         match self.one("page_token")? {
             None | Some("") => Ok(None),
             Some(token) => {
-                let wrong = "it must be the nextPageToken of an answer to the same query";
+                let wrong = "must be the nextPageToken from a response to the same query";
                 let key = Key::from_token(order, token);
                 key.map(Some)
                     .ok_or_else(|| Problem::invalid("page_token", wrong))
@@ -132,7 +132,7 @@ fn natural<T: FromStr + PartialOrd + Default>(name: &str, text: &str) -> Result<
         .parse::<T>()
         .ok()
         .filter(|number| *number >= T::default());
-    number.ok_or_else(|| Problem::invalid(name, "it must be a whole number, 0 or more"))
+    number.ok_or_else(|| Problem::invalid(name, "must be a non-negative integer"))
 }
 
 /// Where an entry stands in a list.

@@ -47,16 +47,16 @@ pub(crate) fn sentence(holder: &OpenTxn, held_back: i64) -> String {
     };
     let since = holder
         .age_ms
-        .map_or_else(String::new, |age_ms| format!(", open for {}", Age(age_ms)));
+        .map_or_else(String::new, |age_ms| format!(" {} ago", Age(age_ms)));
     let what = match holder.standing {
         "ongoing" => "an open transaction",
-        "deciding" | "queued" => "a transaction that is decided, and whose marker is not written",
+        "deciding" | "queued" => "a decided but incomplete transaction",
         "hanging" => "a hanging transaction",
-        _ => "a transaction whose coordinator can't be asked",
+        _ => "a transaction",
     };
     let offsets = counted(held_back, "offset is", "offsets are");
     format!(
-        "{offsets} held back by {what} of {who}{since}, which began at offset {} here; {}.",
+        "{offsets} held back by {what} of {who}. It started{since} at offset {}. {}",
         holder.first_offset, holder.next.text
     )
 }
@@ -95,9 +95,10 @@ pub(crate) fn remedies(
             let typed = word(id);
             let command =
                 typed.and_then(|id| txn(format!("force-terminate --transactional-id {id}")));
-            let text = "Abort it: its records are dropped, and its client is fenced.";
+            let text = "Abort the transaction. This fences its producer, and read_committed \
+                        consumers skip its records.";
             vec![
-                Remedy::words("Let its client end it, or wait for its timeout."),
+                Remedy::words("Wait for the producer to end the transaction, or for its timeout."),
                 Remedy {
                     body: Some(WHY.to_owned()),
                     command,
@@ -108,13 +109,13 @@ pub(crate) fn remedies(
         "deciding" | "queued" => {
             let release = held.map(|number| {
                 let request = format!("DELETE /api/v1/faults/{number}");
-                let text = format!("Release fault {number}, which holds its markers.");
+                let text = format!("Release fault {number}, which is holding the markers.");
                 Remedy::request(&text, request)
             });
             let again = Remedy {
                 body: Some(WHY.to_owned()),
                 ..Remedy::request(
-                    "Have its markers tried again now.",
+                    "Run a reconcile pass to retry the markers.",
                     "POST /api/v1/reconcile/run",
                 )
             };
@@ -130,13 +131,13 @@ pub(crate) fn remedies(
             vec![Remedy {
                 command,
                 ..Remedy::words(
-                    "Abort it on this partition, on the broker's own host: its records here are \
-                     dropped.",
+                    "Write an abort marker to this partition, so that read_committed consumers \
+                     skip the transaction's records. Run the command on the broker's host.",
                 )
             }]
         }
         _ => vec![Remedy::request(
-            "See which files are damaged or being loaded.",
+            "Check for corrupt files and for coordinator state that is still loading.",
             "GET /readyz?verbose",
         )],
     }

@@ -151,7 +151,7 @@ fn body(
     let source = &list.source;
     write!(
         html,
-        "<p>Broker {} at {}. The same as data: <a href=\"/api/v1/transactions\">transactions</a>, \
+        "<p>Broker {} at {}. Raw data: <a href=\"/api/v1/transactions\">transactions</a>, \
          <a href=\"/api/v1/marker-queue\">marker queue</a>, <a href=\"/api/v1/fences\">fences</a>, \
          <a href=\"/api/v1/producer-ids\">producer ids</a>, <a href=\"/api/v1/audit\">audit</a>, \
          <a href=\"/openapi.json\">OpenAPI</a>, <a href=\"/readyz?verbose\">health</a>.</p>",
@@ -165,10 +165,10 @@ fn body(
 /// Partitions of which readers of committed records do not see the end.
 fn stuck(html: &mut String, app: &App, site: &Site) -> fmt::Result {
     let (held_back, count) = app.txns.held_back(EXPLAINED_MAX);
-    html.write_str("<h2>Partitions that are held back</h2>")?;
+    html.write_str("<h2>Partitions held back by transactions</h2>")?;
     if held_back.is_empty() {
         return html.write_str(
-            "<p>None: readers of committed records see the end of every partition.</p>",
+            "<p>None. Consumers using read_committed can read every partition to its end.</p>",
         );
     }
     let shown = held_back.len();
@@ -231,29 +231,29 @@ fn facts(html: &mut String, view: &LsoView, holder: &OpenTxn) -> fmt::Result {
     let last = rfc3339(holder.last_timestamp_ms);
     let since = match (&holder.start, holder.age_ms) {
         (Some(start), Some(age_ms)) => format!("{start}, {} ago", Age(age_ms)),
-        _ => format!("nobody knows; its last record here is of {last}"),
+        _ => format!("unknown; its last record on this partition has timestamp {last}"),
     };
     let means = match holder.standing {
-        "ongoing" => "Its client has it open and may still commit it.",
-        "deciding" => "It is decided. Its marker is not written here yet.",
-        "queued" => "It is decided. The broker that has to write its marker has not done so.",
+        "ongoing" => "The transaction is open. Its producer can still commit it.",
+        "deciding" => "The outcome is decided, but this partition has no marker yet.",
+        "queued" => "The outcome is decided. The marker is queued for the partition's leader.",
         "hanging" => {
-            "It hangs: its coordinator does not know that it is open here, so that neither its \
-             client nor a timeout ends it."
+            "The transaction is hanging. The coordinator has no record of it on this partition, \
+             so neither its producer nor a timeout can end it."
         }
-        _ => "Its coordinator can't be asked now: a slot of it is loading or damaged.",
+        _ => "The state is unknown. The coordinator's state may be loading or corrupt.",
     };
     let at = holder
         .next
         .at_ms
-        .map_or_else(String::new, |at| format!(" ({})", rfc3339(at)));
-    let waiting = counted(view.held_back, "offset waits", "offsets wait");
+        .map_or_else(String::new, |at| format!(" Deadline: {}.", rfc3339(at)));
+    let waiting = counted(view.held_back, "offset", "offsets");
     let behind = i64::try_from(view.open_count.saturating_sub(1)).unwrap_or(i64::MAX);
-    let behind = counted(behind, "more transaction is", "more transactions are");
+    let behind = counted(behind, "later transaction is", "later transactions are");
     write!(
         html,
-        "</dd><dt>Since</dt><dd>{}</dd><dt>Readers</dt><dd>{waiting}, from {} on; {behind} open \
-         behind it</dd><dt>It means</dt><dd>{means}</dd><dt>Next</dt><dd>{}{at}</dd></dl>",
+        "</dd><dt>Started</dt><dd>{}</dd><dt>Held back</dt><dd>{waiting}, starting at {}; {behind} \
+         open</dd><dt>Status</dt><dd>{means}</dd><dt>Next</dt><dd>{}{at}</dd></dl>",
         Escaped(&since),
         view.last_stable_offset,
         Escaped(&holder.next.text),
@@ -262,8 +262,8 @@ fn facts(html: &mut String, view: &LsoView, holder: &OpenTxn) -> fmt::Result {
 
 fn transactions(html: &mut String, uri: &Uri, list: &TransactionList) -> fmt::Result {
     html.write_str(
-        "<h2>Transactional ids</h2><form><label>Id begins with <input name=\"id_prefix\"></label> \
-         <button>Show</button></form>",
+        "<h2>Transactional ids</h2><form><label>Id prefix <input name=\"id_prefix\"></label> \
+         <button>Filter</button></form>",
     )?;
     let counts: Vec<String> = list
         .by_state
@@ -275,23 +275,23 @@ fn transactions(html: &mut String, uri: &Uri, list: &TransactionList) -> fmt::Re
         .collect();
     write!(
         html,
-        "<p>{} in all. {}</p>",
+        "<p>{} in total. {}</p>",
         list.matched,
         counts.join(", ")
     )?;
     for gap in &list.missing_slots {
         write!(
             html,
-            "<p class=\"gap\">The ids of slot {} are not shown: {}.</p>",
+            "<p class=\"gap\">Ids in coordinator slot {} are not shown. Slot state: {}.</p>",
             gap.slot,
             Escaped(gap.state)
         )?;
     }
     html.write_str(
         "<table><thead><tr><th scope=\"col\">Id</th><th scope=\"col\">State</th>\
-         <th scope=\"col\">Began</th><th scope=\"col\">Timeout</th><th scope=\"col\">Producer</th>\
-         <th scope=\"col\">Partitions</th><th scope=\"col\">Client</th>\
-         <th scope=\"col\">What happens next</th></tr></thead><tbody>",
+         <th scope=\"col\">Started</th><th scope=\"col\">Timeout</th>\
+         <th scope=\"col\">Producer</th><th scope=\"col\">Partitions</th>\
+         <th scope=\"col\">Client</th><th scope=\"col\">What happens next</th></tr></thead><tbody>",
     )?;
     for one in &list.transactions {
         row(html, one)?;

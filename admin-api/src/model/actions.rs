@@ -5,153 +5,153 @@ use utoipa::ToSchema;
 
 use super::{Source, Transaction};
 
-/// A partition that gets a marker.
+/// A partition that receives an abort marker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct MarkedPartition {
-    /// The topic.
+    /// Topic name.
     pub(crate) topic: String,
-    /// The partition.
+    /// Partition number.
     pub(crate) partition: i32,
-    /// Offset of the transaction's first record there, if it has one.
+    /// Offset of the transaction's first record on the partition, if it has written one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) first_offset: Option<i64>,
-    /// Whether it holds the last stable offset there.
+    /// True if the transaction is blocking `read_committed` consumers of the partition.
     pub(crate) holds_last_stable_offset: bool,
 }
 
-/// What an abort does.
+/// The effects of an abort.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct AbortPlan {
-    /// Partitions that get an abort marker; at most 1,000 are listed.
+    /// Partitions that receive an abort marker. At most 1,000 are listed.
     pub(crate) partitions: Vec<MarkedPartition>,
-    /// How many partitions get one.
+    /// Total number of partitions that receive an abort marker.
     pub(crate) partition_count: usize,
-    /// Groups that drop the offsets it has staged.
+    /// Groups whose staged offsets are discarded.
     pub(crate) groups: Vec<String>,
-    /// The session that is fenced: its client has to begin anew.
+    /// Id of the producer that is fenced. The client must initialize its producer again.
     pub(crate) fenced_producer_id: i64,
-    /// Its epoch.
+    /// Epoch of the producer that is fenced.
     pub(crate) fenced_producer_epoch: i16,
 }
 
-/// What came of an abort.
+/// The result of an abort request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct AbortOutcome {
     #[serde(flatten)]
     pub(crate) source: Source,
-    /// Whether nothing was done.
+    /// True for a dry run, which changes nothing.
     pub(crate) dry_run: bool,
-    /// `aborted`; `deciding`: it is decided, and its markers are still being written; `would-abort`
-    /// in a dry run.
+    /// `aborted`: the abort is complete. `deciding`: the abort is final, but its markers are still
+    /// being written. `would-abort`: the dry run succeeded.
     #[schema(value_type = String)]
     pub(crate) outcome: &'static str,
-    /// What is done.
+    /// The effects of the abort.
     pub(crate) plan: AbortPlan,
-    /// The id before.
+    /// The transactional id before the abort.
     pub(crate) before: Transaction,
-    /// The id afterwards.
+    /// The transactional id after the abort. Absent in a dry run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) after: Option<Transaction>,
 }
 
-/// An id that a pass did not finish.
+/// A transactional id that a pass failed to complete.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Unfinished {
-    /// The id.
+    /// The transactional id.
     pub(crate) transactional_id: String,
-    /// Why not.
+    /// Why it was not completed.
     pub(crate) reason: String,
 }
 
-/// What a pass came to.
+/// The result of a reaper or reconcile pass.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub(crate) struct PassOutcome {
     #[serde(flatten)]
     pub(crate) source: Source,
-    /// Ids that it took care of.
+    /// Transactional ids that the pass completed.
     pub(crate) done: Vec<String>,
-    /// Ids that it did not finish: the next pass tries again.
+    /// Transactional ids that the pass failed to complete. The next pass retries them.
     pub(crate) unfinished: Vec<Unfinished>,
-    /// Ids that are left for the next pass.
+    /// Number of ids left for the next pass because this one reached its limit.
     pub(crate) remaining: usize,
 }
 
-/// A fault that is in force.
+/// An active injected fault.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Fault {
-    /// Its number.
+    /// Fault id.
     pub(crate) id: u64,
-    /// `hold-markers`.
+    /// Always `hold-markers`.
     #[schema(value_type = String)]
     pub(crate) kind: &'static str,
-    /// The transactional id that it concerns; absent for all.
+    /// The affected transactional id. Absent if the fault affects all ids.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) transactional_id: Option<String>,
-    /// Since when, ms since the Unix epoch.
+    /// Time at which the fault was injected, in ms since the Unix epoch.
     pub(crate) since_ms: i64,
-    /// How often it held something.
+    /// Number of times the fault has held a write.
     pub(crate) fired: u64,
 }
 
-/// The faults that are in force.
+/// The active injected faults.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub(crate) struct FaultList {
     #[serde(flatten)]
     pub(crate) source: Source,
-    /// The faults, in order of numbers.
+    /// The faults, ordered by id.
     pub(crate) faults: Vec<Fault>,
 }
 
-/// A request that changed something, or was to.
+/// A request to change the broker's state, whether or not it succeeded.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct AuditEntry {
-    /// Its number, from 1.
+    /// Sequence number, counted from 1 at startup.
     pub(crate) seq: u64,
-    /// When, RFC 3339.
+    /// Time of the entry, in RFC 3339 format.
     pub(crate) at: String,
-    /// The same, ms since the Unix epoch.
+    /// Time of the entry, in ms since the Unix epoch.
     pub(crate) at_ms: i64,
-    /// The address that asked.
+    /// Remote address of the caller.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) who: Option<String>,
-    /// `abort`, `reaper-run`, `reconcile-run`, `fault-add` or `fault-release`.
+    /// `abort`, `abort-dry-run`, `reaper-run`, `reconcile-run`, `fault-add` or `fault-release`.
     #[schema(value_type = String)]
     pub(crate) action: &'static str,
-    /// What it was about: a transactional id, or the number of a fault.
+    /// The transactional id or fault id that the request named.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) target: Option<String>,
-    /// What the caller gave as the reason.
+    /// The reason given by the caller.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) reason: Option<String>,
-    /// The HTTP status of the answer.
+    /// HTTP status of the response.
     pub(crate) status: u16,
-    /// What came of it.
+    /// Result of the request, or the error message.
     pub(crate) outcome: String,
-    /// State before, where there is one.
+    /// Transaction state before the request, if applicable.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) before: Option<String>,
-    /// State afterwards.
+    /// Transaction state after the request, if applicable.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) after: Option<String>,
 }
 
-/// Requests that changed something, the newest first.
+/// A page of the audit log, newest first.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Audit {
     #[serde(flatten)]
     pub(crate) source: Source,
-    /// Those of this page. The newest 1,000 since the process began are kept; the log has all.
+    /// The entries on this page. The broker keeps the last 1,000 in memory and logs all of them.
     pub(crate) entries: Vec<AuditEntry>,
-    /// Older ones that are only in the log.
+    /// Number of older entries since startup that are available only in the broker log.
     pub(crate) forgotten: u64,
-    /// Asks for the next page; absent on the last one.
+    /// Pass as `page_token` to get the next page. Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next_page_token: Option<String>,
 }

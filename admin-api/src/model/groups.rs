@@ -9,80 +9,81 @@ use super::Source;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct GroupOffset {
-    /// The topic.
+    /// Topic name.
     pub(crate) topic: String,
-    /// The partition.
+    /// Partition number.
     pub(crate) partition: i32,
-    /// The offset.
+    /// The committed offset.
     pub(crate) offset: i64,
-    /// Leader epoch of the record before it, where the client gave one.
+    /// Leader epoch of the last consumed record, if the client sent one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) leader_epoch: Option<i32>,
-    /// The client's metadata.
+    /// Metadata sent by the client.
     pub(crate) metadata: String,
-    /// When it was committed, ms since the Unix epoch.
+    /// Commit time, in ms since the Unix epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) commit_ms: Option<i64>,
-    /// Offsets up to the high watermark. Markers have offsets too.
+    /// Distance to the high watermark. The count includes transaction markers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) lag: Option<i64>,
-    /// Offsets up to the last stable offset: what a reader of committed records can read now.
+    /// Distance to the last stable offset, the limit for `read_committed` consumers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) lag_to_last_stable: Option<i64>,
-    /// Whether a transaction has a later offset of it staged.
+    /// True if a transaction has staged an offset for this partition.
     pub(crate) pending: bool,
 }
 
-/// An offset that waits for the end of its transaction.
+/// A staged offset. It takes effect only if its transaction commits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct PendingOffset {
-    /// The topic.
+    /// Topic name.
     pub(crate) topic: String,
-    /// The partition.
+    /// Partition number.
     pub(crate) partition: i32,
-    /// The offset.
+    /// The staged offset.
     pub(crate) offset: i64,
-    /// Leader epoch of the record before it, where the client gave one.
+    /// Leader epoch of the last consumed record, if the client sent one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) leader_epoch: Option<i32>,
-    /// The client's metadata.
+    /// Metadata sent by the client.
     pub(crate) metadata: String,
 }
 
-/// The offsets of one open transaction.
+/// The offsets staged by one transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct PendingTxn {
-    /// Its producer.
+    /// Producer id.
     pub(crate) producer_id: i64,
-    /// Epoch of the producer that staged last.
+    /// Producer epoch of the last request that staged offsets.
     pub(crate) producer_epoch: i16,
-    /// Its transactional id.
+    /// The transactional id.
     pub(crate) transactional_id: String,
-    /// Its number.
+    /// Sequence number of the transaction.
     pub(crate) txn_seq: u64,
-    /// What it has staged.
+    /// The staged offsets.
     pub(crate) offsets: Vec<PendingOffset>,
 }
 
-/// The offsets of a group.
+/// The committed and staged offsets of a consumer group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct GroupOffsets {
     #[serde(flatten)]
     pub(crate) source: Source,
-    /// The group.
+    /// Group id.
     pub(crate) group: String,
-    /// How many committed offsets it has.
+    /// Number of committed offsets that match the filter, across all pages.
     pub(crate) matched: usize,
-    /// Those of this page, by topic and partition.
+    /// The committed offsets on this page, ordered by topic and partition.
     pub(crate) offsets: Vec<GroupOffset>,
-    /// Asks for the next page; absent on the last one.
+    /// Pass as `page_token` to get the next page. Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next_page_token: Option<String>,
-    /// How many open transactions have staged offsets of the group.
+    /// Number of transactions that have staged offsets for the group.
     pub(crate) pending_count: usize,
-    /// Their staged offsets, by producer: invisible until they are decided. At most 1,000.
+    /// Staged offsets, by producer. Consumers do not see them until the transaction commits. At
+    /// most 1,000 transactions are listed.
     pub(crate) pending: Vec<PendingTxn>,
 }

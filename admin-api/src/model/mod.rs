@@ -29,20 +29,21 @@ pub(crate) use transactions::{
 
 use crate::views::TxnViews;
 
-/// Where an answer comes from, and of when it is.
+/// Where and when the data in a response was read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Source {
-    /// The broker that answers.
+    /// Id of the responding broker.
     pub(crate) broker: i32,
-    /// `owner`: from what the broker that owns the data knows. `file`: from files on the volume.
+    /// `owner`: read from the memory of the broker that owns the data. `file`: read from files in
+    /// the data directory.
     #[schema(value_type = String)]
     pub(crate) source: &'static str,
-    /// When it was looked at, RFC 3339.
+    /// Time of the read, in RFC 3339 format.
     pub(crate) as_of: String,
-    /// The same, ms since the Unix epoch.
+    /// Time of the read, in ms since the Unix epoch.
     pub(crate) as_of_ms: i64,
-    /// How old it may be, ms.
+    /// Maximum age of the data, in ms.
     pub(crate) staleness_ms: i64,
 }
 
@@ -77,7 +78,7 @@ pub(crate) fn age(at_ms: i64, now_ms: i64) -> i64 {
 /// Partitions of one topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub(crate) struct TopicPartitions {
-    /// The topic.
+    /// Topic name.
     pub(crate) topic: String,
     /// Partition numbers.
     pub(crate) partitions: Vec<i32>,

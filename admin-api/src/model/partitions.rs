@@ -11,142 +11,144 @@ use super::{Next, SlotGapView, Source};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct OpenTxn {
-    /// Its producer.
+    /// Producer id.
     pub(crate) producer_id: i64,
-    /// The producer's epoch on the partition.
+    /// The producer's epoch on this partition.
     pub(crate) producer_epoch: i16,
-    /// Offset of its first record there.
+    /// Offset of the transaction's first record on this partition.
     pub(crate) first_offset: i64,
-    /// Timestamp of its last record there, ms since the Unix epoch.
+    /// Timestamp of its last record on this partition, in ms since the Unix epoch.
     pub(crate) last_timestamp_ms: i64,
-    /// `ongoing`: its client may still end it. `deciding`: its marker is being written. `queued`:
-    /// its marker is queued for a broker. `hanging`: nobody will ever end it. `unknown`: its
-    /// coordinator can't be asked.
+    /// `ongoing`: the producer can still commit or abort. `deciding`: the outcome is decided and
+    /// the marker is being written. `queued`: the marker is queued for a broker. `hanging`: the
+    /// coordinator has no record of the transaction on this partition and will never end it.
+    /// `unknown`: the state could not be confirmed with the coordinator.
     #[schema(value_type = String)]
     pub(crate) standing: &'static str,
-    /// Its transactional id, where the coordinator knows it.
+    /// The transactional id, if the coordinator knows the producer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) transactional_id: Option<String>,
-    /// Kafka's name of its state there.
+    /// Kafka's name for the state of the transactional id at the coordinator.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub(crate) state: Option<&'static str>,
-    /// When it began, ms since the Unix epoch, where the coordinator knows it.
+    /// Start time, in ms since the Unix epoch, if the coordinator knows the transaction.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) start_ms: Option<i64>,
-    /// The same, RFC 3339.
+    /// Start time, in RFC 3339 format.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) start: Option<String>,
-    /// For how long it has been open, ms.
+    /// Time since the transaction started, in ms.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) age_ms: Option<i64>,
-    /// Its timeout, ms.
+    /// Transaction timeout, in ms.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) timeout_ms: Option<i32>,
-    /// Who asked last.
+    /// The client that last changed the transactional id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) client: Option<ClientView>,
-    /// What happens next by itself.
+    /// What happens next if no one intervenes.
     pub(crate) next: Next,
 }
 
-/// Something that can be done.
+/// A suggested way to unblock the partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub(crate) struct Remedy {
-    /// What it does, for people.
+    /// Human-readable description.
     pub(crate) text: String,
-    /// The request that does it.
+    /// Method and path of the HTTP request to send.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) request: Option<String>,
-    /// The body of the request, with WHY for what the audit log is to say.
+    /// Body of that request. Replace `WHY` with a reason for the audit log.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) body: Option<String>,
-    /// The command that does it.
+    /// The `fencepost` command to run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) command: Option<String>,
 }
 
-/// What readers of committed records see of a partition, and why not more.
+/// The last stable offset of a partition and the open transactions that hold it back.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct LsoView {
     #[serde(flatten)]
     pub(crate) source: Source,
-    /// The topic.
+    /// Topic name.
     pub(crate) topic: String,
-    /// Its id.
+    /// Topic id.
     pub(crate) topic_id: String,
-    /// The partition.
+    /// Partition number.
     pub(crate) partition: i32,
-    /// Epoch of its leader.
+    /// Leader epoch.
     pub(crate) leader_epoch: u32,
-    /// First offset.
+    /// Log start offset.
     pub(crate) log_start_offset: i64,
-    /// Readers of committed records see what is below this.
+    /// `read_committed` consumers can read records before this offset.
     pub(crate) last_stable_offset: i64,
-    /// Other readers see what is below this.
+    /// `read_uncommitted` consumers can read records before this offset.
     pub(crate) high_watermark: i64,
-    /// Offsets that readers of committed records don't see yet. Markers have offsets too.
+    /// High watermark minus last stable offset. The count includes transaction markers.
     pub(crate) held_back: i64,
-    /// In one sentence, who holds the last stable offset, since when, and what happens next.
+    /// Human-readable explanation: the blocking transaction, its age and what happens next.
     pub(crate) summary: String,
-    /// The transaction that holds it: the one that began first.
+    /// The blocking transaction: the open transaction with the lowest first offset.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) holder: Option<OpenTxn>,
-    /// What can be done about it.
+    /// Suggested ways to unblock the partition.
     pub(crate) remedies: Vec<Remedy>,
-    /// How many transactions are open.
+    /// Number of open transactions.
     pub(crate) open_count: usize,
-    /// The open transactions in order of first offsets; at most 1,000.
+    /// Open transactions, ordered by first offset. At most 1,000 are listed.
     pub(crate) open_transactions: Vec<OpenTxn>,
-    /// Slots of transactional ids that can't be asked.
+    /// Coordinator slots whose transactional ids could not be checked.
     pub(crate) missing_slots: Vec<SlotGapView>,
 }
 
-/// A batch that a producer has appended.
+/// A record batch appended by a producer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct BatchView {
-    /// Sequence of its first record.
+    /// Sequence number of the first record.
     pub(crate) first_sequence: i32,
-    /// Sequence of its last record.
+    /// Sequence number of the last record.
     pub(crate) last_sequence: i32,
-    /// Offset of its first record.
+    /// Offset of the first record.
     pub(crate) base_offset: i64,
-    /// Offset of its last record.
+    /// Offset of the last record.
     pub(crate) last_offset: i64,
-    /// Its largest timestamp, ms.
+    /// Largest timestamp in the batch, in ms since the Unix epoch.
     pub(crate) timestamp_ms: i64,
 }
 
-/// What a partition knows of a producer.
+/// The state of a producer on one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Producer {
     /// Producer id.
     pub(crate) producer_id: i64,
-    /// Highest epoch that was seen.
+    /// Highest producer epoch seen.
     pub(crate) producer_epoch: i16,
-    /// The batches by which a repeat is told, oldest first; at most 5.
+    /// Deduplication window: up to 5 recent batches, oldest first, used to detect retries.
     pub(crate) window: Vec<BatchView>,
-    /// Sequence of the last record, -1 for none.
+    /// Sequence number of the last record, or -1 if there is none.
     pub(crate) last_sequence: i32,
-    /// Timestamp of the last batch, ms.
+    /// Timestamp of the last batch, in ms since the Unix epoch.
     pub(crate) last_timestamp_ms: i64,
-    /// When it last appended, ms since the Unix epoch.
+    /// Time of the last append, in ms since the Unix epoch.
     pub(crate) last_append_ms: i64,
-    /// When it counts as unknown, ms since the Unix epoch; never with an open transaction.
+    /// Time at which this state expires, in ms since the Unix epoch. Absent while the producer has
+    /// an open transaction.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) expires_ms: Option<i64>,
-    /// First offset of its open transaction.
+    /// First offset of the producer's open transaction.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) current_txn_start_offset: Option<i64>,
-    /// Coordinator epoch of its last marker, -1 for none.
+    /// Coordinator epoch of the last marker, or -1 if there is none.
     pub(crate) coordinator_epoch: i32,
-    /// Number of the last transaction that a marker ended.
+    /// Sequence number of the last transaction ended by a marker.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) last_ended_txn_seq: Option<u64>,
-    /// Whether that was committed.
+    /// True if that transaction committed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) last_ended_committed: Option<bool>,
 }
@@ -172,21 +174,21 @@ impl Producer {
     }
 }
 
-/// The producers of a partition.
+/// A page of the producers of a partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Producers {
     #[serde(flatten)]
     pub(crate) source: Source,
-    /// The topic.
+    /// Topic name.
     pub(crate) topic: String,
-    /// The partition.
+    /// Partition number.
     pub(crate) partition: i32,
-    /// How many producers it knows.
+    /// Number of producers that match the filters, across all pages.
     pub(crate) matched: usize,
-    /// Those of this page, in order of their ids.
+    /// The producers on this page, ordered by producer id.
     pub(crate) producers: Vec<Producer>,
-    /// Asks for the next page; absent on the last one.
+    /// Pass as `page_token` to get the next page. Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next_page_token: Option<String>,
 }

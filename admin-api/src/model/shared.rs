@@ -8,42 +8,42 @@ use utoipa::ToSchema;
 
 use super::{Source, TopicPartitions, age};
 
-/// A producer that is refused everywhere below an epoch.
+/// A fence: all partitions reject writes from this producer with a lower epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct FenceEntry {
-    /// The producer.
+    /// Producer id.
     pub(crate) producer_id: i64,
-    /// The lowest epoch that is not refused.
+    /// Lowest accepted epoch.
     pub(crate) producer_epoch: i16,
-    /// When it was last raised or used, ms since the Unix epoch.
+    /// Time at which the fence was last raised or used, in ms since the Unix epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) seen_ms: Option<i64>,
 }
 
-/// The fences that one broker has published.
+/// The fences published by one broker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub(crate) struct FenceFile {
-    /// The broker.
+    /// Broker id.
     pub(crate) broker: i32,
-    /// Why the file can't be read; absent if it can.
+    /// The error, if the file cannot be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) error: Option<String>,
-    /// How many fences it has.
+    /// Total number of fences in the file.
     pub(crate) count: usize,
-    /// Those of this page, by producer.
+    /// The fences on this page, ordered by producer id.
     pub(crate) fences: Vec<FenceEntry>,
 }
 
-/// The fences of every broker.
+/// A page of the producer fences of all brokers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Fences {
     #[serde(flatten)]
     pub(crate) source: Source,
-    /// One file a broker.
+    /// One entry per broker.
     pub(crate) brokers: Vec<FenceFile>,
-    /// Asks for the next page; absent on the last one.
+    /// Pass as `page_token` to get the next page. Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next_page_token: Option<String>,
 }
@@ -79,38 +79,38 @@ impl FenceFile {
     }
 }
 
-/// Markers that a broker is to write, or has written.
+/// The markers of one transaction, queued for one broker to write.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct MarkerEntry {
-    /// The broker that is to write them.
+    /// Id of the broker that must write the markers.
     pub(crate) to: i32,
-    /// The producer.
+    /// Producer id.
     pub(crate) producer_id: i64,
-    /// The epoch of its records.
+    /// Producer epoch of the transaction's records.
     pub(crate) record_epoch: i16,
-    /// Whether the broker has confirmed them.
+    /// True if the broker has confirmed that it wrote the markers.
     pub(crate) done: bool,
-    /// Why the entry can't be read; absent if it can.
+    /// The error, if the entry cannot be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) error: Option<String>,
     /// The transactional id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) transactional_id: Option<String>,
-    /// The epoch that the markers carry.
+    /// Producer epoch written in the markers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) marker_epoch: Option<i16>,
-    /// Number of the transaction.
+    /// Sequence number of the transaction.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) txn_seq: Option<u64>,
-    /// Commit, or abort.
+    /// True for a commit, false for an abort.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) commit: Option<bool>,
-    /// Where markers are to be written.
+    /// Partitions that receive a marker.
     pub(crate) partitions: Vec<TopicPartitions>,
-    /// Groups whose offsets are to be decided.
+    /// Groups whose staged offsets must be committed or discarded.
     pub(crate) groups: Vec<String>,
-    /// For how long it has been queued, ms.
+    /// Time since the entry was queued, in ms.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) age_ms: Option<i64>,
 }
@@ -152,52 +152,52 @@ impl MarkerEntry {
     }
 }
 
-/// The queues of every broker.
+/// A page of the marker queues of all brokers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct MarkerQueue {
     #[serde(flatten)]
     pub(crate) source: Source,
-    /// Entries that wait to be written.
+    /// Number of entries waiting to be written.
     pub(crate) waiting: usize,
-    /// Entries that are written and not yet taken note of.
+    /// Number of confirmed entries that the coordinator has not yet removed.
     pub(crate) confirmed: usize,
-    /// Entries that are there and not shown.
+    /// Number of entries omitted because the broker reads at most 10,000.
     pub(crate) not_shown: usize,
-    /// Those of this page, by broker and producer.
+    /// The entries on this page, ordered by broker and producer id.
     pub(crate) entries: Vec<MarkerEntry>,
-    /// Asks for the next page; absent on the last one.
+    /// Pass as `page_token` to get the next page. Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next_page_token: Option<String>,
 }
 
-/// The producer ids of a broker.
+/// The producer ids reserved by one broker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct IdBlock {
-    /// The broker.
+    /// Broker id.
     pub(crate) broker: i32,
-    /// Why the file can't be read; absent if it can.
+    /// The error, if the file cannot be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) error: Option<String>,
-    /// Its first producer id.
+    /// First producer id in the broker's range.
     pub(crate) first_producer_id: i64,
-    /// The first that is not reserved.
+    /// First producer id that is not reserved yet.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next_producer_id: Option<i64>,
-    /// How many are reserved; those of a block that was not used up are lost.
+    /// Number of ids reserved so far. Unused ids in a block are skipped after a restart.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) reserved: Option<i64>,
-    /// Ids that are reserved at a time.
+    /// Number of ids reserved at a time.
     pub(crate) block_length: i64,
 }
 
-/// The producer ids of every broker.
+/// The producer ids reserved by all brokers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub(crate) struct ProducerIds {
     #[serde(flatten)]
     pub(crate) source: Source,
-    /// One file a broker.
+    /// One entry per broker.
     pub(crate) brokers: Vec<IdBlock>,
 }
 

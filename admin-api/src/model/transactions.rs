@@ -11,28 +11,29 @@ use utoipa::ToSchema;
 use super::{Source, TopicPartitions, age};
 use crate::views::TxnViews;
 
-/// Who asked for the last change.
+/// A Kafka client.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub(crate) struct ClientView {
-    /// `client.id`.
+    /// The client's `client.id`.
     pub(crate) id: String,
-    /// Address of its connection.
+    /// Remote address of the client's connection.
     pub(crate) address: String,
-    /// Name and version of its software; may be empty.
+    /// Name and version of the client software. May be empty.
     pub(crate) software: String,
 }
 
-/// What happens next by itself.
+/// What happens next if no one intervenes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Next {
     /// `nothing`, `abort-by-timeout`, `write-markers`, `await-brokers` or `expire`.
     #[schema(value_type = String)]
     pub(crate) action: &'static str,
-    /// When, ms since the Unix epoch, where that is known: the next pass behind it sees to it.
+    /// The transaction's deadline, in ms since the Unix epoch. The next timeout check after it
+    /// aborts the transaction. Present only for `abort-by-timeout`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) at_ms: Option<i64>,
-    /// The same for people.
+    /// Human-readable description.
     pub(crate) text: String,
 }
 
@@ -47,78 +48,78 @@ impl Next {
     }
 }
 
-/// What another broker still has to confirm.
+/// Markers and offset decisions that another broker has not confirmed yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct OwedView {
-    /// The broker.
+    /// Id of that broker.
     pub(crate) broker: i32,
-    /// Number of the transaction.
+    /// Sequence number of the transaction.
     pub(crate) txn_seq: u64,
-    /// Its producer.
+    /// Producer id of the transaction.
     pub(crate) producer_id: i64,
-    /// The epoch that its markers carry.
+    /// Producer epoch written in the markers.
     pub(crate) producer_epoch: i16,
-    /// Commit, or abort.
+    /// True for a commit, false for an abort.
     pub(crate) commit: bool,
-    /// Partitions whose marker is queued.
+    /// Partitions with a queued marker.
     pub(crate) partitions: Vec<TopicPartitions>,
-    /// Groups whose decision is queued.
+    /// Groups whose staged offsets are still to be committed or discarded.
     pub(crate) groups: Vec<String>,
 }
 
-/// A transactional id.
+/// A transactional id and its current or most recent transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Transaction {
-    /// The id.
+    /// The transactional id.
     pub(crate) transactional_id: String,
-    /// Its coordinator.
+    /// Id of the coordinating broker.
     pub(crate) coordinator: i32,
-    /// The slot file that has it.
+    /// The slot that stores the id, like a partition of Kafka's `__transaction_state`.
     pub(crate) slot: u32,
-    /// Kafka's name of the state. Prepare* while a broker still owes markers.
+    /// Kafka's state name. `PrepareCommit` or `PrepareAbort` while any marker is pending.
     #[schema(value_type = String)]
     pub(crate) state: &'static str,
-    /// The state that the slot file has.
+    /// The state recorded in the slot, ignoring markers queued for other brokers.
     #[schema(value_type = String)]
     pub(crate) slot_state: &'static str,
     /// Producer id.
     pub(crate) producer_id: i64,
     /// Producer epoch.
     pub(crate) producer_epoch: i16,
-    /// Number of the last transaction that began; 0 before the first.
+    /// Sequence number of the most recent transaction, or 0 before the first.
     pub(crate) txn_seq: u64,
-    /// `transaction.timeout.ms` of the producer.
+    /// The producer's `transaction.timeout.ms`.
     pub(crate) timeout_ms: i32,
-    /// When the transaction began, ms since the Unix epoch.
+    /// Start time of the transaction, in ms since the Unix epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) start_ms: Option<i64>,
-    /// The same, RFC 3339.
+    /// Start time of the transaction, in RFC 3339 format.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) start: Option<String>,
-    /// For how long it has been open or decided, ms; absent when it has ended.
+    /// Time since the transaction started, in ms. Absent once it has completed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) age_ms: Option<i64>,
-    /// When an open one times out, ms since the Unix epoch.
+    /// Time at which the open transaction times out, in ms since the Unix epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) deadline_ms: Option<i64>,
-    /// When the id last changed, ms since the Unix epoch.
+    /// Time of the last change to the id, in ms since the Unix epoch.
     pub(crate) last_update_ms: i64,
     /// Partitions of the open or decided transaction.
     pub(crate) partitions: Vec<TopicPartitions>,
-    /// Groups whose offsets it commits.
+    /// Consumer groups whose offsets the transaction commits.
     pub(crate) groups: Vec<String>,
-    /// Who asked for the last change.
+    /// The client that last changed the id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) client: Option<ClientView>,
-    /// Transaction protocol of the last request: 2 if the epoch grows with every transaction.
+    /// Transaction protocol version of the last request. Version 2 bumps the epoch per transaction.
     pub(crate) transaction_version: i8,
-    /// What other brokers have not confirmed.
+    /// Markers and offset decisions that other brokers have not confirmed yet.
     pub(crate) owed: Vec<OwedView>,
-    /// What happens next by itself.
+    /// What happens next if no one intervenes.
     pub(crate) next: Next,
-    /// Changes with every change of the id; also sent as ETag.
+    /// Changes whenever the id changes. Also sent as the `ETag` header.
     pub(crate) etag: String,
 }
 
@@ -206,15 +207,15 @@ fn deadline_ms(entry: &TxnEntry) -> Option<i64> {
 /// What happens next by itself to an id.
 pub(crate) fn next(views: &dyn TxnViews, id: &str, entry: &TxnEntry, now_ms: i64) -> Next {
     let (action, at_ms, text) = if entry.state.prepared().is_some() {
-        let again = "what fails is tried again by every reconcile pass";
+        let again = "Every reconcile pass retries failed writes.";
         let holds = views.holds();
         let held = holds.iter().find(|hold| hold.holds(Some(id)));
         let text = match (held.map(|hold| hold.number), views.why_stuck(id)) {
             (Some(fault), _) => {
-                format!("its markers are held by fault {fault}, until it is released")
+                format!("Fault {fault} is holding the markers until it is released.")
             }
-            (None, Some(why)) => format!("it is not carried out: {why}; {again}"),
-            (None, None) => format!("its markers are being written; {again}"),
+            (None, Some(why)) => format!("Failed to complete the transaction: {why}. {again}"),
+            (None, None) => format!("The markers are being written. {again}"),
         };
         ("write-markers", None, text)
     } else if entry.is_gated() {
@@ -224,19 +225,20 @@ pub(crate) fn next(views: &dyn TxnViews, id: &str, entry: &TxnEntry, now_ms: i64
             .flat_map(|owed| owed.entries.keys())
             .map(|broker| broker.0.to_string())
             .collect();
-        let text = format!("broker {} has yet to write its markers", brokers.join(", "));
+        let text = format!("Markers are pending on broker {}.", brokers.join(", "));
         ("await-brokers", None, text)
     } else if entry.state == TxnState::Ongoing {
         let at_ms = deadline_ms(entry).unwrap_or(now_ms);
         let text = if at_ms < now_ms {
-            "it is past its timeout: the next pass of the reaper aborts it".to_owned()
+            "The transaction has timed out. The next timeout check will abort it.".to_owned()
         } else {
             let after = (at_ms - now_ms).div_euclid(1000);
-            format!("unless its client ends it, it is aborted by timeout in {after} s")
+            format!("The transaction times out in {after} s unless its producer ends it.")
         };
         ("abort-by-timeout", Some(at_ms), text)
     } else {
-        let text = "nothing is open; the id is forgotten when nobody has used it for long";
+        let text = "No transaction is open. The id expires if it is unused for \
+                    transactional.id.expiration.ms.";
         ("expire", None, text.to_owned())
     };
     Next {
@@ -262,12 +264,12 @@ fn etag(entry: &TxnEntry) -> String {
     )
 }
 
-/// A slot of which nothing is shown.
+/// A slot (one partition of the coordinator's state) whose transactional ids cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub(crate) struct SlotGapView {
-    /// Its number.
+    /// Slot number.
     pub(crate) slot: u32,
-    /// `loading` passes; `damaged` has to be repaired; `elsewhere`: another broker has it.
+    /// `loading`: temporary. `damaged`: corrupt, needs repair. `elsewhere`: on another broker.
     #[schema(value_type = String)]
     pub(crate) state: &'static str,
 }
@@ -292,33 +294,33 @@ impl From<SlotGap> for SlotGapView {
 pub(crate) struct TransactionList {
     #[serde(flatten)]
     pub(crate) source: Source,
-    /// How many ids the filters let through, on all pages.
+    /// Number of ids that match the filters, across all pages.
     pub(crate) matched: usize,
-    /// The same by state.
+    /// Number of matching ids in each state.
     pub(crate) by_state: BTreeMap<String, usize>,
-    /// Those of this page.
+    /// The ids on this page.
     pub(crate) transactions: Vec<Transaction>,
-    /// Asks for the next page; absent on the last one.
+    /// Pass as `page_token` to get the next page. Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next_page_token: Option<String>,
-    /// Slots whose ids are not in the list.
+    /// Slots whose ids are missing from the list.
     pub(crate) missing_slots: Vec<SlotGapView>,
 }
 
-/// A partition of a transaction.
+/// The state of a transaction on one partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct PartitionState {
-    /// The topic.
+    /// Topic name.
     pub(crate) topic: String,
-    /// The partition.
+    /// Partition number.
     pub(crate) partition: i32,
-    /// Whether the transaction is open there: its first record is durable, its marker is not.
+    /// True if the transaction has a durable record on the partition but no durable marker.
     pub(crate) open: bool,
-    /// Offset of its first record there.
+    /// Offset of the transaction's first record on the partition.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) first_offset: Option<i64>,
-    /// Whether readers of committed records wait there because of this transaction.
+    /// True if this transaction is blocking `read_committed` consumers of the partition.
     pub(crate) holds_last_stable_offset: bool,
     /// Last stable offset of the partition.
     pub(crate) last_stable_offset: i64,
@@ -326,31 +328,31 @@ pub(crate) struct PartitionState {
     pub(crate) high_watermark: i64,
 }
 
-/// A partition of a transaction that can't be shown.
+/// A partition of the transaction whose state cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub(crate) struct MissingPartition {
-    /// The topic.
+    /// Topic name.
     pub(crate) topic: String,
-    /// The partition.
+    /// Partition number.
     pub(crate) partition: i32,
-    /// Why not.
+    /// Why the state cannot be read.
     pub(crate) reason: String,
 }
 
-/// Offsets that wait for the end of a transaction.
+/// A group's staged offsets: offsets that take effect only if the transaction commits.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub(crate) struct StagedGroup {
-    /// The group.
+    /// Group id.
     pub(crate) group: String,
-    /// How many offsets; absent where that can't be said.
+    /// Number of staged offsets. Absent if the group cannot be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) offsets: Option<usize>,
-    /// Why not.
+    /// Why the group cannot be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) reason: Option<String>,
 }
 
-/// A transactional id with what it does elsewhere.
+/// A transactional id, with the state of its transaction on each partition and group.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct TransactionDetail {
@@ -358,44 +360,44 @@ pub(crate) struct TransactionDetail {
     pub(crate) source: Source,
     #[serde(flatten)]
     pub(crate) transaction: Transaction,
-    /// Its partitions as their leader sees them; at most 1,000.
+    /// State of each partition, as reported by its leader. At most 1,000 are listed.
     pub(crate) partition_states: Vec<PartitionState>,
-    /// Those that can't be shown.
+    /// Partitions whose state cannot be read.
     pub(crate) partitions_missing: Vec<MissingPartition>,
-    /// What it has staged.
+    /// Staged offsets, by group.
     pub(crate) staged: Vec<StagedGroup>,
 }
 
-/// One transition.
+/// One state transition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct HistoryEntry {
-    /// When, ms since the Unix epoch.
+    /// Time of the transition, in ms since the Unix epoch.
     pub(crate) at_ms: i64,
-    /// The same, RFC 3339.
+    /// Time of the transition, in RFC 3339 format.
     pub(crate) at: String,
-    /// The state before.
+    /// State before the transition.
     #[schema(value_type = String)]
     pub(crate) from: &'static str,
-    /// The state afterwards.
+    /// State after the transition.
     #[schema(value_type = String)]
     pub(crate) to: &'static str,
     /// `client`, `new-session`, `reaper`, `admin`, `finished` or `expired`.
     pub(crate) cause: String,
-    /// Producer id afterwards.
+    /// Producer id after the transition.
     pub(crate) producer_id: i64,
-    /// Producer epoch afterwards.
+    /// Producer epoch after the transition.
     pub(crate) producer_epoch: i16,
-    /// Number of the last transaction.
+    /// Sequence number of the most recent transaction.
     pub(crate) txn_seq: u64,
-    /// Who asked.
+    /// The Kafka client that caused the transition or, if none did, last changed the id.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) client: Option<ClientView>,
     /// Partitions of the transaction.
     pub(crate) partitions: Vec<TopicPartitions>,
-    /// Groups of it.
+    /// Consumer groups of the transaction.
     pub(crate) groups: Vec<String>,
-    /// Whether transitions before this one are not kept.
+    /// True if transitions immediately before this one are missing from the history.
     pub(crate) gap_before: bool,
 }
 
@@ -443,23 +445,23 @@ fn is_gap(line: &HistoryLine, before: Option<&HistoryLine>) -> bool {
     before.to != line.from && !reborn
 }
 
-/// What became of an id.
+/// A page of the state transitions of a transactional id.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct History {
     #[serde(flatten)]
     pub(crate) source: Source,
-    /// The id.
+    /// The transactional id.
     pub(crate) transactional_id: String,
-    /// Transitions, oldest first; the newest if there are more than were asked for.
+    /// Transitions, oldest first. The first page holds the most recent ones.
     pub(crate) transitions: Vec<HistoryEntry>,
-    /// Whether older ones were left out.
+    /// True if older transitions exist.
     pub(crate) truncated: bool,
-    /// Asks for the page of those before; absent where there are none.
+    /// Pass as `page_token` to get older transitions. Absent if there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next_page_token: Option<String>,
-    /// Lines and files of the slot that can't be read: a crash tears the end of a file.
+    /// Number of unreadable lines and files in the slot's history. A crash can truncate a line.
     pub(crate) unreadable: usize,
-    /// Transitions of any id that were not kept since the process began.
+    /// Number of transitions, of any id, that the broker has failed to record since startup.
     pub(crate) lost: u64,
 }

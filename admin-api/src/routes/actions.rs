@@ -24,41 +24,42 @@ use crate::query::{Key, Page, Params, Segments, listed};
 use crate::views::Pass;
 use crate::{App, Problem};
 
-/// The body of an abort.
+/// The body of an abort request.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct AbortRequest {
-    /// The session that was looked at: its producer id.
+    /// Abort only if the transactional id has this producer id.
     producer_id: Option<i64>,
-    /// Its epoch.
+    /// Abort only if the transactional id has this producer epoch.
     producer_epoch: Option<i16>,
-    /// The number of the transaction that was looked at. Without it, and without `If-Match`, it is
-    /// the one that is open when the request comes.
+    /// Abort only the transaction with this sequence number. Without `txnSeq` or `If-Match`, the
+    /// broker aborts the transaction that is open when the request arrives.
     txn_seq: Option<u64>,
-    /// Why, for the audit log. Needed unless it is a dry run.
+    /// Reason for the audit log, at most 1,024 bytes. Required except in a dry run.
     reason: Option<String>,
 }
 
-/// The body of a pass.
+/// The body of a request to run a pass.
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct RunRequest {
-    /// Why, for the audit log.
+    /// Reason for the audit log, at most 1,024 bytes.
     reason: Option<String>,
 }
 
-/// Aborts the open transaction of an id, as its timeout would.
+/// Abort the open transaction of a transactional id.
 ///
-/// Its records are dropped everywhere, its staged offsets too, and its session is fenced. To abort
-/// what the coordinator does not know, use `fencepost txn abort` on the partition.
+/// The effect is the same as a timeout: the broker fences the producer, writes abort markers and
+/// discards the staged offsets. To abort a hanging transaction, which the coordinator does not
+/// know, run `fencepost txn abort` on the partition.
 #[utoipa::path(
     post,
     path = "/api/v1/transactions/{id}/abort",
     tag = "transactions",
     params(
-        ("id" = String, Path, description = "the transactional id, percent-encoded"),
-        ("dry_run" = Option<bool>, Query, description = "only say what would be done"),
-        ("If-Match" = Option<String>, Header, description = "the ETag that was looked at")
+        ("id" = String, Path, description = "Transactional id, percent-encoded."),
+        ("dry_run" = Option<bool>, Query, description = "Report the effects without aborting."),
+        ("If-Match" = Option<String>, Header, description = "Abort only if the `ETag` matches.")
     ),
     request_body = AbortRequest,
     responses(
@@ -66,9 +67,9 @@ pub(crate) struct RunRequest {
         (status = 400, body = Problem, content_type = "application/problem+json"),
         (status = 404, body = Problem, content_type = "application/problem+json"),
         (status = 409, body = Problem, content_type = "application/problem+json",
-            description = "nothing is open, or it is decided already"),
+            description = "No transaction is open, or its outcome is already decided."),
         (status = 412, body = Problem, content_type = "application/problem+json",
-            description = "the session, the transaction or the ETag is another one by now"),
+            description = "The producer id, epoch, `txnSeq` or `ETag` does not match."),
         (status = 413, body = Problem, content_type = "application/problem+json"),
         (status = 415, body = Problem, content_type = "application/problem+json"),
         (status = 503, body = Problem, content_type = "application/problem+json")
@@ -137,7 +138,7 @@ impl Abort {
 
     async fn done(&self, app: &App, act: &mut Act) -> Result<AbortOutcome, Problem> {
         if !self.dry_run && act.reason.is_none() {
-            return Err(Problem::invalid("reason", "say why, for the audit log"));
+            return Err(Problem::invalid("reason", "is required for the audit log"));
         }
         let entry = find(app, &self.id)?;
         act.before = Some(shown_state(&entry).name().to_owned());
@@ -145,7 +146,7 @@ impl Abort {
         let before = self.shown(app, &source, &entry);
         if !self.is_meant(&entry, &before.etag) {
             return Err(Problem::changed(
-                "the id has changed since it was looked at",
+                "txnSeq or If-Match does not match the current transaction; inspect it again",
             ));
         }
         let plan = plan(app, &entry);
@@ -213,10 +214,10 @@ impl Abort {
             }
             // Written or not: nobody can say before the slot is read again.
             Err(TxnError::CoordinatorNotAvailable) if !is_known => Err(Problem::later(
-                "it is not known whether the transaction is aborted; look at it again",
+                "the outcome of the abort is unknown; check the state of the transaction",
             )),
             Err(TxnError::InvalidTxnState) if another => Err(Problem::changed(
-                "the transaction that was looked at has ended; the next one is not touched",
+                "the inspected transaction has already ended; the next one was not aborted",
             )),
             Err(error) => Err(refused(app, error)),
         }
@@ -248,11 +249,11 @@ fn would(app: &App, entry: &TxnEntry, session: (i64, i16)) -> Result<(), Problem
 
 fn refused(app: &App, error: TxnError) -> Problem {
     let detail = match error {
-        TxnError::InvalidTxnState => "no transaction of this id is open".to_owned(),
+        TxnError::InvalidTxnState => "the transactional id has no open transaction".to_owned(),
         TxnError::ConcurrentTransactions => {
-            "it is decided already, and its markers are being written".to_owned()
+            "the transaction is already being committed or aborted".to_owned()
         }
-        TxnError::CoordinatorNotAvailable => format!("{error}; /readyz?verbose says what fails"),
+        TxnError::CoordinatorNotAvailable => format!("{error}; see /readyz?verbose"),
         error => error.to_string(),
     };
     Problem::transaction(error, app.txns.kafka_code(error), detail)
@@ -282,7 +283,9 @@ enum Which {
     Reconcile,
 }
 
-/// Aborts every transaction that is past its timeout now, instead of with the reaper's next pass.
+/// Abort all timed-out transactions.
+///
+/// Runs the reaper, the periodic check for transaction timeouts, immediately.
 #[utoipa::path(
     post,
     path = "/api/v1/reaper/run",
@@ -303,7 +306,10 @@ pub(crate) async fn reaper_run(
     run(app, &uri, body, Which::Reaper).await
 }
 
-/// Tries again now, instead of with the next pass, to carry out what is decided.
+/// Retry the pending markers of all decided transactions.
+///
+/// Runs the periodic reconcile pass, which completes transactions in `PrepareCommit` or
+/// `PrepareAbort`, immediately.
 #[utoipa::path(
     post,
     path = "/api/v1/reconcile/run",
@@ -349,7 +355,7 @@ async fn run(app: App, uri: &Uri, body: Body<RunRequest>, which: Which) -> Answe
 
 fn ran(app: &App, act: Act, pass: Pass) -> PassOutcome {
     let outcome = format!(
-        "{} done, {} not finished, {} left",
+        "{} completed, {} unfinished, {} left for the next pass",
         pass.done.len(),
         pass.failed.len(),
         pass.remaining
@@ -375,16 +381,17 @@ fn ran(app: &App, act: Act, pass: Pass) -> PassOutcome {
     }
 }
 
-/// Requests that changed something, or were to, the newest first.
+/// List the audit log, newest first.
 ///
-/// The last 1,000 since the process began: each is a line of its log, which keeps them.
+/// Returns the last 1,000 aborts, passes and fault changes since startup, including dry runs and
+/// rejected aborts. Every entry is also written to the broker log.
 #[utoipa::path(
     get,
     path = "/api/v1/audit",
     tag = "audit",
     params(
-        ("page_size" = Option<usize>, Query, description = "1 to 1000; 100 without it"),
-        ("page_token" = Option<String>, Query, description = "`nextPageToken` of the page before")
+        ("page_size" = Option<usize>, Query, description = "Page size, 1 to 1000. Default 100."),
+        ("page_token" = Option<String>, Query, description = "The previous `nextPageToken`.")
     ),
     responses(
         (status = 200, body = Audit),

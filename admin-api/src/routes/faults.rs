@@ -15,16 +15,16 @@ use crate::query::{Params, Segments};
 use crate::views::HoldView;
 use crate::{App, Problem};
 
-/// What fault is to be injected.
+/// The fault to inject.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct FaultRequest {
-    /// `hold-markers`: markers and decisions of staged offsets wait until it is released, so that
-    /// Prepare* can be watched.
+    /// Must be `hold-markers`. The fault delays markers and the commit or discard of staged offsets
+    /// until it is released, so transactions stay in `PrepareCommit` or `PrepareAbort`.
     kind: String,
-    /// The transactional id; all without it. It need not exist yet.
+    /// The transactional id to affect, which need not exist yet. Omit it to affect all ids.
     transactional_id: Option<String>,
-    /// Why, for the audit log.
+    /// Reason for the audit log, at most 1,024 bytes.
     reason: Option<String>,
 }
 
@@ -44,10 +44,12 @@ fn enabled(app: &App) -> Result<(), Problem> {
     if app.faults {
         return Ok(());
     }
-    Err(Problem::no_such("faults need --enable-faults at start"))
+    Err(Problem::no_such(
+        "fault injection is disabled; start the broker with --enable-faults",
+    ))
 }
 
-/// The faults that are in force.
+/// List the active faults.
 #[utoipa::path(
     get,
     path = "/api/v1/faults",
@@ -55,7 +57,7 @@ fn enabled(app: &App) -> Result<(), Problem> {
     responses(
         (status = 200, body = FaultList),
         (status = 404, body = Problem, content_type = "application/problem+json",
-            description = "faults are not enabled")
+            description = "The broker was started without `--enable-faults`.")
     )
 )]
 pub(crate) async fn list(State(app): State<App>, uri: Uri) -> Answer<FaultList> {
@@ -67,7 +69,7 @@ pub(crate) async fn list(State(app): State<App>, uri: Uri) -> Answer<FaultList> 
     }))
 }
 
-/// Injects a fault.
+/// Inject a fault.
 #[utoipa::path(
     post,
     path = "/api/v1/faults",
@@ -77,7 +79,7 @@ pub(crate) async fn list(State(app): State<App>, uri: Uri) -> Answer<FaultList> 
         (status = 201, body = Fault),
         (status = 400, body = Problem, content_type = "application/problem+json"),
         (status = 404, body = Problem, content_type = "application/problem+json",
-            description = "faults are not enabled")
+            description = "The broker was started without `--enable-faults`.")
     )
 )]
 pub(crate) async fn add(
@@ -89,7 +91,7 @@ pub(crate) async fn add(
     Params::read(&uri, &[])?;
     let asked = body.content;
     if asked.kind != "hold-markers" {
-        return Err(Problem::invalid("kind", "hold-markers is what there is"));
+        return Err(Problem::invalid("kind", "must be hold-markers"));
     }
     let act = Act {
         who: body.who,
@@ -99,19 +101,21 @@ pub(crate) async fn add(
         ..Act::default()
     };
     let hold = app.txns.hold(asked.transactional_id.as_deref());
-    let hold = hold.ok_or_else(|| Problem::conflict("too many faults are in force"))?;
-    let outcome = format!("fault {} holds markers", hold.number);
+    let hold = hold.ok_or_else(|| Problem::conflict("too many active faults; release one first"))?;
+    let outcome = format!("injected fault {} (hold-markers)", hold.number);
     app.audit
         .note(app.txns.now_ms(), act, Effect::Changed, 201, &outcome);
     Ok((StatusCode::CREATED, Json(hold.into())))
 }
 
-/// Releases a fault: what it held is carried out at once.
+/// Release a fault.
+///
+/// The broker immediately starts to complete the transactions that the fault held.
 #[utoipa::path(
     delete,
     path = "/api/v1/faults/{id}",
     tag = "faults",
-    params(("id" = u64, Path, description = "the number of the fault")),
+    params(("id" = u64, Path, description = "Fault id.")),
     responses(
         (status = 204),
         (status = 404, body = Problem, content_type = "application/problem+json")
@@ -128,7 +132,7 @@ pub(crate) async fn release(
     let (effect, status, outcome) = if found {
         (Effect::Changed, StatusCode::NO_CONTENT, "released")
     } else {
-        let outcome = "there is no such fault";
+        let outcome = "the fault does not exist";
         (Effect::Nothing, StatusCode::NOT_FOUND, outcome)
     };
     let act = Act {

@@ -12,16 +12,16 @@ use crate::{App, Problem};
 /// Transactions of a group whose staged offsets are looked at.
 const PENDING_SHOWN_MAX: usize = 1000;
 
-/// What a group has committed, and what its transactions have staged.
+/// Get a consumer group's committed offsets, lag and staged offsets.
 #[utoipa::path(
     get,
     path = "/api/v1/groups/{group}/offsets",
     tag = "groups",
     params(
-        ("group" = String, Path, description = "the group, percent-encoded"),
-        ("topic" = Option<String>, Query, description = "only offsets of this topic"),
-        ("page_size" = Option<usize>, Query, description = "1 to 1000; 100 without it"),
-        ("page_token" = Option<String>, Query, description = "`nextPageToken` of the page before")
+        ("group" = String, Path, description = "Group id, percent-encoded."),
+        ("topic" = Option<String>, Query, description = "Only offsets of this topic."),
+        ("page_size" = Option<usize>, Query, description = "Page size, 1 to 1000. Default 100."),
+        ("page_token" = Option<String>, Query, description = "The previous `nextPageToken`.")
     ),
     responses(
         (status = 200, body = GroupOffsets),
@@ -43,7 +43,7 @@ fn page(app: &App, group: String, uri: &Uri) -> Result<Response, Problem> {
     let is_wanted = |topic: &str| wanted.is_none_or(|wanted| wanted == topic);
     let mut page = Page::new(params.page("name")?);
     let table = app.txns.group(&group).map_err(Problem::group)?;
-    let table = table.ok_or_else(|| Problem::no_such("there is no such group"))?;
+    let table = table.ok_or_else(|| Problem::no_such(format!("group {group:?} does not exist")))?;
     let topics = table.committed().iter();
     for (topic, partitions) in topics.filter(|(topic, _)| is_wanted(topic)) {
         for (partition, committed) in partitions {

@@ -22,7 +22,7 @@ use crate::{App, Problem};
 fn documented() -> (Router<App>, OpenApi) {
     let mut info = Info::new("Fencepost", env!("CARGO_PKG_VERSION"));
     info.description = Some(
-        "What a Fencepost broker shows of transactions, and what can be done about them."
+        "The admin API of a Fencepost broker: inspect transactions and abort stuck ones."
             .to_owned(),
     );
     info.license = Some(License::new("Apache-2.0"));

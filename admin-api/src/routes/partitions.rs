@@ -11,14 +11,14 @@ use crate::model::{LsoView, Producer, Producers, Source};
 use crate::query::{Key, Page, Params, Segments, listed};
 use crate::{App, Problem};
 
-/// Why readers of committed records do not see the end of a partition.
+/// Get a partition's last stable offset and the transaction that holds it back.
 #[utoipa::path(
     get,
     path = "/api/v1/topics/{topic}/partitions/{partition}/lso",
     tag = "partitions",
     params(
-        ("topic" = String, Path, description = "the topic"),
-        ("partition" = i32, Path, description = "the partition")
+        ("topic" = String, Path, description = "Topic name."),
+        ("partition" = i32, Path, description = "Partition number.")
     ),
     responses(
         (status = 200, body = LsoView),
@@ -40,18 +40,18 @@ pub(crate) async fn lso(
     .await?
 }
 
-/// The producers that a partition knows, with the windows by which repeats are told.
+/// List a partition's producers and their deduplication windows.
 #[utoipa::path(
     get,
     path = "/api/v1/topics/{topic}/partitions/{partition}/producers",
     tag = "partitions",
     params(
-        ("topic" = String, Path, description = "the topic"),
-        ("partition" = i32, Path, description = "the partition"),
-        ("producer_id" = Option<i64>, Query, description = "only this producer"),
-        ("open" = Option<bool>, Query, description = "only those with an open transaction"),
-        ("page_size" = Option<usize>, Query, description = "1 to 1000; 100 without it"),
-        ("page_token" = Option<String>, Query, description = "`nextPageToken` of the page before")
+        ("topic" = String, Path, description = "Topic name."),
+        ("partition" = i32, Path, description = "Partition number."),
+        ("producer_id" = Option<i64>, Query, description = "Only this producer."),
+        ("open" = Option<bool>, Query, description = "Only producers with an open transaction."),
+        ("page_size" = Option<usize>, Query, description = "Page size, 1 to 1000. Default 100."),
+        ("page_token" = Option<String>, Query, description = "The previous `nextPageToken`.")
     ),
     responses(
         (status = 200, body = Producers),

@@ -12,15 +12,15 @@ use crate::model::{FenceFile, Fences, IdBlock, MarkerEntry, MarkerQueue, Produce
 use crate::query::{Key, Page, Params, listed};
 use crate::{App, Problem};
 
-/// Markers and group decisions that are queued for brokers.
+/// List the markers and offset decisions that coordinators have queued for other brokers.
 #[utoipa::path(
     get,
     path = "/api/v1/marker-queue",
     tag = "files",
     params(
-        ("broker" = Option<i32>, Query, description = "only those for this broker"),
-        ("page_size" = Option<usize>, Query, description = "1 to 1000; 100 without it"),
-        ("page_token" = Option<String>, Query, description = "`nextPageToken` of the page before")
+        ("broker" = Option<i32>, Query, description = "Only entries queued for this broker."),
+        ("page_size" = Option<usize>, Query, description = "Page size, 1 to 1000. Default 100."),
+        ("page_token" = Option<String>, Query, description = "The previous `nextPageToken`.")
     ),
     responses(
         (status = 200, body = MarkerQueue),
@@ -60,16 +60,16 @@ pub(crate) async fn marker_queue(State(app): State<App>, uri: Uri) -> Result<Res
     .await?
 }
 
-/// Producers that are refused everywhere below an epoch, by the broker that published it.
+/// List producer fences (the lowest accepted epoch of a producer), by publishing broker.
 #[utoipa::path(
     get,
     path = "/api/v1/fences",
     tag = "files",
     params(
-        ("broker" = Option<i32>, Query, description = "only what this broker published"),
-        ("producer_id" = Option<i64>, Query, description = "only this producer"),
-        ("page_size" = Option<usize>, Query, description = "1 to 1000; 100 without it"),
-        ("page_token" = Option<String>, Query, description = "`nextPageToken` of the page before")
+        ("broker" = Option<i32>, Query, description = "Only fences published by this broker."),
+        ("producer_id" = Option<i64>, Query, description = "Only this producer."),
+        ("page_size" = Option<usize>, Query, description = "Page size, 1 to 1000. Default 100."),
+        ("page_token" = Option<String>, Query, description = "The previous `nextPageToken`.")
     ),
     responses(
         (status = 200, body = Fences),
@@ -108,7 +108,7 @@ pub(crate) async fn fences(State(app): State<App>, uri: Uri) -> Result<Response,
     .await?
 }
 
-/// The producer ids that each broker has reserved.
+/// List the producer ids that each broker has reserved.
 #[utoipa::path(
     get,
     path = "/api/v1/producer-ids",

@@ -95,12 +95,13 @@ impl Filter {
         for name in params.all("state") {
             let names = TxnState::ALL.map(TxnState::name).join(", ");
             let state = TxnState::from_name(name);
-            states.push(state.ok_or_else(|| Problem::invalid("state", format!("one of {names}")))?);
+            let invalid = || Problem::invalid("state", format!("must be one of {names}"));
+            states.push(state.ok_or_else(invalid)?);
         }
         let order = match params.one("sort")? {
             None | Some("id") => Order::Id,
             Some("-age") => Order::Age,
-            Some(_) => return Err(Problem::invalid("sort", "id or -age")),
+            Some(_) => return Err(Problem::invalid("sort", "must be id or -age")),
         };
         let pattern = params.one("id_pattern")?.filter(|text| !text.is_empty());
         let pattern = pattern.map(|text| {
@@ -110,7 +111,7 @@ impl Filter {
         let partition = params.number("partition")?;
         let topic = text("topic")?;
         if partition.is_some() && topic.is_none() {
-            return Err(Problem::invalid("partition", "it needs topic"));
+            return Err(Problem::invalid("partition", "requires the topic parameter"));
         }
         Ok(Self {
             states,
@@ -195,30 +196,32 @@ pub(crate) fn select(views: &dyn TxnViews, filter: &Filter) -> TransactionList {
     }
 }
 
-/// Transactional ids.
+/// List transactional ids.
 ///
-/// Filters are combined: an id has to pass each kind of them.
+/// An id must match every filter. A repeated filter matches any of its values.
 #[utoipa::path(
     get,
     path = "/api/v1/transactions",
     tag = "transactions",
     params(
-        ("state" = Option<Vec<String>>, Query, description = "Kafka's name of a state; repeatable"),
-        ("producer_id" = Option<Vec<i64>>, Query, description = "producer id; repeatable"),
+        ("state" = Option<Vec<String>>, Query,
+            description = "State, such as `Ongoing`. Repeatable."),
+        ("producer_id" = Option<Vec<i64>>, Query, description = "Producer id. Repeatable."),
         ("id_pattern" = Option<String>, Query,
-            description = "a regular expression that the whole id matches"),
-        ("id_prefix" = Option<String>, Query, description = "what the id begins with"),
-        ("id_contains" = Option<String>, Query, description = "what the id contains"),
-        ("topic" = Option<String>, Query, description = "a topic of the transaction"),
-        ("partition" = Option<i32>, Query, description = "a partition of that topic"),
-        ("group" = Option<String>, Query, description = "a group of the transaction"),
-        ("coordinator" = Option<i32>, Query, description = "the broker that coordinates the id"),
+            description = "Regular expression that must match the whole id."),
+        ("id_prefix" = Option<String>, Query, description = "Prefix of the id."),
+        ("id_contains" = Option<String>, Query, description = "Substring of the id."),
+        ("topic" = Option<String>, Query, description = "A topic in the transaction."),
+        ("partition" = Option<i32>, Query, description = "Partition number. Requires `topic`."),
+        ("group" = Option<String>, Query, description = "A consumer group in the transaction."),
+        ("coordinator" = Option<i32>, Query, description = "Id of the coordinating broker."),
         ("min_age_ms" = Option<i64>, Query,
-            description = "began longer ago than this, or never began; negative lets all through"),
-        ("overdue" = Option<bool>, Query, description = "open for longer than its timeout"),
-        ("sort" = Option<String>, Query, description = "`id`, or `-age`: the longest open first"),
-        ("page_size" = Option<usize>, Query, description = "1 to 1000; 100 without it"),
-        ("page_token" = Option<String>, Query, description = "`nextPageToken` of the page before")
+            description = "Only ids whose transaction started more than this many ms ago, and ids \
+                           that have no start time. A negative value disables the filter."),
+        ("overdue" = Option<bool>, Query, description = "Only transactions past their timeout."),
+        ("sort" = Option<String>, Query, description = "`id` (default) or `-age` (oldest first)."),
+        ("page_size" = Option<usize>, Query, description = "Page size, 1 to 1000. Default 100."),
+        ("page_token" = Option<String>, Query, description = "The previous `nextPageToken`.")
     ),
     responses(
         (status = 200, body = TransactionList),
@@ -238,10 +241,12 @@ pub(crate) async fn list(State(app): State<App>, uri: Uri) -> Result<Response, P
 pub(super) fn find(app: &App, id: &str) -> Result<TxnEntry, Problem> {
     match app.txns.transaction(id) {
         Ok(Some(entry)) => Ok(entry),
-        Ok(None) => Err(Problem::no_such("there is no such transactional id")),
+        Ok(None) => Err(Problem::no_such(format!(
+            "transactional id {id:?} does not exist"
+        ))),
         Err(error) => {
             let slot = app.txns.slot_of(id);
-            let detail = format!("slot {slot}: {error}; /readyz?verbose names damaged files");
+            let detail = format!("coordinator slot {slot}: {error}; see /readyz?verbose");
             Err(Problem::transaction(
                 error,
                 app.txns.kafka_code(error),
@@ -251,12 +256,12 @@ pub(super) fn find(app: &App, id: &str) -> Result<TxnEntry, Problem> {
     }
 }
 
-/// One transactional id, and what it does on partitions and in groups.
+/// Get a transactional id and the state of its transaction on each partition and group.
 #[utoipa::path(
     get,
     path = "/api/v1/transactions/{id}",
     tag = "transactions",
-    params(("id" = String, Path, description = "the transactional id, percent-encoded")),
+    params(("id" = String, Path, description = "Transactional id, percent-encoded.")),
     responses(
         (status = 200, body = TransactionDetail),
         (status = 404, body = Problem, content_type = "application/problem+json"),
@@ -352,17 +357,18 @@ pub(super) fn states(
     (shown, missing)
 }
 
-/// What became of a transactional id, also of one that is forgotten. The newest first page; a next
-/// page has what was before.
+/// Get the state transitions of a transactional id, even if the id has expired.
+///
+/// The first page holds the most recent transitions. Each following page holds older ones.
 #[utoipa::path(
     get,
     path = "/api/v1/transactions/{id}/history",
     tag = "transactions",
     params(
-        ("id" = String, Path, description = "the transactional id, percent-encoded"),
-        ("since" = Option<i64>, Query, description = "not before this, ms since the Unix epoch"),
-        ("limit" = Option<usize>, Query, description = "1 to 1000; 200 without it"),
-        ("page_token" = Option<String>, Query, description = "`nextPageToken` of the page before")
+        ("id" = String, Path, description = "Transactional id, percent-encoded."),
+        ("since" = Option<i64>, Query, description = "Earliest time, in ms since the Unix epoch."),
+        ("limit" = Option<usize>, Query, description = "Page size, 1 to 1000. Default 200."),
+        ("page_token" = Option<String>, Query, description = "The previous `nextPageToken`.")
     ),
     responses(
         (status = 200, body = History),
@@ -380,7 +386,7 @@ pub(crate) async fn history(
     let since: i64 = params.number("since")?.unwrap_or(i64::MIN);
     let limit = params.number("limit")?.unwrap_or(HISTORY_LIMIT);
     if !(1..=crate::query::PAGE_SIZE_MAX).contains(&limit) {
-        return Err(Problem::invalid("limit", "it must be 1 to 1000"));
+        return Err(Problem::invalid("limit", "must be between 1 and 1000"));
     }
     let before = params.after("history")?;
     let mut read = app.txns.history(&id).await.map_err(Problem::later)?;

@@ -280,7 +280,7 @@ async fn the_document_has_every_route_that_is_served() {
                 .uri(&path);
             let answer = site.send(request.body(Body::empty()).unwrap()).await;
             assert!(answer.status != 405, "{method} {path}");
-            let unserved = answer.text.contains("served are");
+            let unserved = answer.text.contains("unknown path");
             assert!(!unserved, "{method} {path}");
         }
     }

@@ -233,7 +233,8 @@ async fn what_is_carried_out_is_audited_whoever_goes_away() {
     assert_eq!(shown, expected.map(Value::from));
     let entries = give_up("/api/v1/reaper/run").await;
     let shown = ["action", "reason", "outcome"].map(|field| entries[0][field].clone());
-    let expected = ["reaper-run", "why", "1 done, 1 not finished, 3 left"];
+    let outcome = "1 completed, 1 unfinished, 3 left for the next pass";
+    let expected = ["reaper-run", "why", outcome];
     assert_eq!(shown, expected.map(Value::from));
 }
 

@@ -100,7 +100,7 @@ async fn an_unhealthy_one_says_why() {
         (
             "/nothing",
             404,
-            "served are /, /api/v1/..., /openapi.json, /livez, /readyz and /metrics",
+            "unknown path; try /, /api/v1/..., /openapi.json, /livez, /readyz or /metrics",
         ),
     ] {
         let (status, content_type, body) = ask(true, "GET", path).await;
@@ -136,11 +136,11 @@ async fn a_parameter_that_is_not_known_is_an_error_and_a_check_is_told() {
         assert!(body.contains("bogus"), "{body}");
     }
     let (status, _, body) = ask(false, "GET", "/readyz?exclude=stoer&exclude=store").await;
-    let told = "ok\nstoer: no such check, nothing is left out";
+    let told = "ok\nstoer: unknown check, ignored";
     assert_eq!((status, body.as_str()), (200, told));
     let (status, _, body) = ask(true, "GET", "/readyz?verbose=1&exclude=stoer").await;
     let told = "[+]listeners ok\n[-]store failed: disk full\n\
-        [?]stoer: no such check, nothing is left out\nnot ready\n";
+        [?]stoer: unknown check, ignored\nnot ready\n";
     assert_eq!((status, body.as_str()), (503, told));
 }
 

@@ -220,9 +220,9 @@ async fn the_last_stable_offset_is_explained() {
     assert_eq!(open["openTransactions"][1]["standing"], "hanging");
     assert_eq!(
         open["summary"],
-        "6 offsets are held back by an open transaction of \"open\" (producer 1099511627777), open \
-         for 50 s, which began at offset 0 here; unless its client ends it, it is aborted by \
-         timeout in 10 s."
+        "6 offsets are held back by an open transaction of \"open\" (producer 1099511627777). It \
+         started 50 s ago at offset 0. The transaction times out in 10 s unless its producer ends \
+         it."
     );
     assert_eq!(
         open["remedies"][1]["request"],
@@ -269,8 +269,8 @@ async fn why_a_decision_is_not_carried_out_is_told_wherever_it_is_shown() {
         why_stuck: Some("the offsets of group \"g\": it is damaged".into()),
         ..Double::new()
     });
-    let text = "it is not carried out: the offsets of group \"g\": it is damaged; what fails is \
-                tried again by every reconcile pass";
+    let text = "Failed to complete the transaction: the offsets of group \"g\": it is damaged. \
+                Every reconcile pass retries failed writes.";
     let one = site.get("/api/v1/transactions/prepared").await.json();
     let list = "/api/v1/transactions?id_prefix=prepared";
     let list = site.get(list).await.json();
