@@ -16,7 +16,7 @@ pub const SUITE: Suite = Suite {
     id: "franz-go",
     client: "franz-go",
     version: "1.22.3",
-    what: "TestGroupETL of package kgo",
+    what: "TestGroupETL in package kgo",
     settings: &["group.initial.rebalance.delay.ms=0"],
     further: "",
     tests: || {
@@ -50,7 +50,7 @@ fn run() -> anyhow::Result<Outcome> {
         // Each variant that is left out is known by name: fewer would be a variant that is gone.
         ensure!(
             outcome.skipped.len() == SUITE.skipped.len(),
-            "{} variants left themselves out, {} are listed",
+            "{} variants were skipped, but {} are listed as skipped",
             outcome.skipped.len(),
             SUITE.skipped.len()
         );

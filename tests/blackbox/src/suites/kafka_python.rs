@@ -16,7 +16,7 @@ pub const SUITE: Suite = Suite {
     id: "kafka-python",
     client: "kafka-python",
     version: "3.0.12",
-    what: "its integration tests of producer, consumer and admin client",
+    what: "producer, consumer and admin client integration tests",
     settings: &[
         "num.partitions=4",
         "group.initial.rebalance.delay.ms=0",
@@ -90,19 +90,19 @@ const TESTS: &[&str] = &[
 const SKIPPED: &[(&str, &str)] = &[
     (
         "test_consumer::test_kafka_consumer_offsets_for_time_old",
-        "leaves itself out: for Kafka before 0.10.1",
+        "skips itself: applies only to Kafka versions before 0.10.1",
     ),
     (
         "test_admin::test_create_describe_delete_acls",
-        "needs an authorizer",
+        "requires an authorizer",
     ),
     (
         "test_admin::test_alter_replica_log_dirs",
-        "AlterReplicaLogDirs (34) is not served: the volume is one directory",
+        "AlterReplicaLogDirs (34) is not supported: Fencepost has one data directory",
     ),
     (
         "test_admin::test_describe_metadata_quorum",
-        "DescribeQuorum (55) is not served: there is no quorum",
+        "DescribeQuorum (55) is not supported: Fencepost has no metadata quorum",
     ),
 ];
 
@@ -117,7 +117,7 @@ fn run() -> anyhow::Result<Outcome> {
     let modules = ["test_producer", "test_consumer", "test_admin"];
     let mut what: Vec<String> = modules.into_iter().map(path).collect();
     for (name, why) in SKIPPED {
-        if !why.starts_with("leaves itself out") {
+        if !why.starts_with("skips itself") {
             what.extend(["--deselect".to_owned(), id(name)]);
         }
     }

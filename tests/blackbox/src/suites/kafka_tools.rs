@@ -20,13 +20,13 @@ pub const SUITE: Suite = Suite {
     id: "kafka-tools",
     client: "Apache Kafka",
     version: "4.3.1",
-    what: "its tools, and the programs of its system tests",
+    what: "command-line tools and system test programs",
     settings: &["group.initial.rebalance.delay.ms=0"],
     further: "",
     tests: || PROGRAMS.iter().map(|program| program.name).collect(),
     skipped: &[(
         "VerifiableConsumer --group-protocol consumer",
-        "the consumer protocol (KIP-848) is off while `group.version` is 0, the default",
+        "the consumer protocol (KIP-848) is not supported: `group.version` is always 0",
     )],
     run,
 };

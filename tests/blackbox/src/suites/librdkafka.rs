@@ -20,9 +20,9 @@ pub const SUITE: Suite = Suite {
     id: "librdkafka",
     client: "librdkafka",
     version: VERSION,
-    what: "its test-runner: producers, consumers, groups, offsets, transactions, admin",
+    what: "test-runner: producers, consumers, groups, offsets, transactions, admin",
     settings: &["num.partitions=4", "group.initial.rebalance.delay.ms=0"],
-    further: "0103: `virtual.replicas=3`; 0102, 0113 and 0118: \
+    further: "Test 0103 also uses `virtual.replicas=3`. Tests 0102, 0113 and 0118 use\n\
               `group.initial.rebalance.delay.ms=3000`",
     tests: || CASES.iter().map(|case| case.name).collect(),
     skipped: SKIPPED,
@@ -140,35 +140,35 @@ const CASES: &[Case] = &[
 const SKIPPED: &[(&str, &str)] = &[
     (
         "0045, 0107 and others in the scenario noautocreate",
-        "not tried",
+        "not attempted",
     ),
-    ("0081 do_test_CreateTopics", "not tried"),
+    ("0081 do_test_CreateTopics", "not attempted"),
     (
         "0081 do_test_DescribeConfigs_groups",
-        "configs of groups are those of the consumer protocol (KIP-848)",
+        "describes group configs, which belong to the consumer protocol (KIP-848)",
     ),
     (
         "0081 do_test_CreateAcls, do_test_DescribeAcls, do_test_DeleteAcls",
-        "need an authorizer",
+        "require an authorizer",
     ),
     (
         "0081 do_test_UserScramCredentials",
-        "only plaintext listeners are served",
+        "requires SASL; Fencepost supports only PLAINTEXT listeners",
     ),
     (
         "0081 do_test_AlterConfigs, do_test_IncrementalAlterConfigs",
-        "set configs of groups, which are those of the consumer protocol (KIP-848)",
+        "set group configs, which belong to the consumer protocol (KIP-848)",
     ),
     (
         "0092",
-        "sets message.format.version, which Kafka 4 does not have: 40 there too",
+        "sets `message.format.version`, which Kafka 4 also rejects with `INVALID_CONFIG (40)`",
     ),
-    ("0109", "needs an authorizer"),
-    ("0113 o_java_interop", "compiles a Java program of its own"),
-    ("0127", "asserts times, and fails under load on Kafka too"),
+    ("0109", "requires an authorizer"),
+    ("0113 o_java_interop", "compiles its own Java program"),
+    ("0127", "depends on timing; also fails on Kafka under load"),
     (
         "0153",
-        "leaves itself out without the consumer protocol (KIP-848)",
+        "skips itself unless the consumer protocol (KIP-848) is used",
     ),
 ];
 

@@ -8,17 +8,21 @@ use crate::oracle::apis::{KAFKA_APIS, LACKING};
 
 const HEAD: &str = "# Compatibility
 
-Generated from the lists of suites (`tests/blackbox/src/suites`) and the results of their runs
-(`docs/compatibility.json`); a test keeps the lists true. A run leaves its result in the cache, and
-`UPDATE_GOLDEN=1 scripts/test.sh only whitebox docs::` takes it from there.
+This page lists the Kafka clients and tools that Fencepost is tested with, and the Kafka APIs that
+it does not fully support.
 
-## Test suites of the clients' makers
+It is generated from the test lists in `tests/blackbox/src/suites` and the results in
+`docs/compatibility.json`. To update it, run `scripts/test.sh full suites` and then
+`UPDATE_GOLDEN=1 scripts/test.sh only whitebox docs::`.
 
-The suites run unchanged, as they come in the clients' packages, in every run of `scripts/test.sh`.
-A test that fails, that does not run, or that leaves itself out without being listed fails the run.
+## Client test suites
 
-| client | version | suite | passed | failed | skipped | date |
-|---|---|---|---|---|---|---|
+`scripts/test.sh full suites` runs the clients' own tests and tools, unmodified, against Fencepost.
+The exceptions are quixstreams and @platformatic/kafka, which run programs from this repository.
+The run fails if a listed test fails or does not run, or if a test is skipped unexpectedly.
+
+| Client | Version | Tests | Passed | Failed | Skipped |
+|---|---|---|---|---|---|
 ";
 
 /// Clients whose part in scenarios of ours is in every run too: client, where its version is set,
@@ -27,12 +31,12 @@ const SCENARIOS: &[(&str, Pin, &str)] = &[
     (
         "Apache Kafka's Java clients and tools",
         Pin::Pom,
-        "flights, groups, pipes; TransactionalMessageCopier; its command line tools",
+        "flights, groups, pipes; TransactionalMessageCopier; command-line tools",
     ),
     (
         "Kafka Streams, Kafka Connect",
         Pin::Pom,
-        "exactly once, while they and the broker are killed with -9",
+        "exactly-once processing while the application and the broker are killed",
     ),
     (
         "confluent-kafka (librdkafka)",
@@ -77,7 +81,7 @@ impl Pin {
                 after(&text, &format!("\"{name}\": \""), &['"'])
             }
             Self::Go => after(&text("tests/clients/go/go.mod"), "franz-go v", &['\n']),
-            Self::Debian => "Debian's".to_owned(),
+            Self::Debian => "Debian package".to_owned(),
         }
     }
 }
@@ -93,42 +97,46 @@ pub fn page(runs: &Runs) -> String {
         let (client, version, what) = (suite.client, suite.version, suite.what);
         match runs.get(suite.id) {
             Some(run) => line(format_args!(
-                "| {client} | {version} | {what} | {} | {} | {} | {} |",
-                run.passed, run.failed, run.skipped, run.date
+                "| {client} | {version} | {what} | {} | {} | {} |",
+                run.passed, run.failed, run.skipped
             )),
-            None => line(format_args!("| {client} | {version} | {what} | | | | |")),
+            None => line(format_args!("| {client} | {version} | {what} | | | |")),
         }
     }
     for suite in &ALL {
         line(format_args!("\n### {} {}\n", suite.client, suite.version));
         let settings: Vec<String> = suite.settings.iter().map(|s| format!("`{s}`")).collect();
-        line(format_args!("Settings: {}.\n", settings.join(", ")));
+        line(format_args!("Broker settings: {}.\n", settings.join(", ")));
         if !suite.further.is_empty() {
             line(format_args!("{}.\n", suite.further));
         }
         let tests: Vec<String> = (suite.tests)().iter().map(|t| format!("`{t}`")).collect();
-        line(format_args!("Passes:\n{}.", tests.join(",\n")));
+        line(format_args!("Passing tests:\n{}.", tests.join(",\n")));
         if !suite.skipped.is_empty() {
-            line(format_args!("\n| not run | because |\n|---|---|"));
+            line(format_args!("\n| Skipped test | Reason |\n|---|---|"));
             for (name, why) in suite.skipped {
                 line(format_args!("| `{name}` | {why} |"));
             }
         }
     }
     line(format_args!(
-        "\n## APIs that Apache Kafka 4.3.1 has and Fencepost has not\n\n\
-         | key | API | Kafka's versions | because |\n|---|---|---|---|"
+        "\n## Unsupported APIs and versions\n\n\
+         Fencepost does not support these APIs of Apache Kafka 4.3.1, or lacks their newest \
+         version.\n[protocol.md](protocol.md) lists the supported versions.\n\n\
+         | Key | API | Versions in Kafka | Reason |\n|---|---|---|---|"
     ));
     for (key, why) in LACKING {
         let (_, name, min, max) = KAFKA_APIS.iter().find(|(one, ..)| one == key).unwrap();
         line(format_args!("| {key} | {name} | {min}-{max} | {why} |"));
     }
     line(format_args!(
-        "\n## Scenarios of ours with real clients\n\n\
-         Also in every run: flights (records through writers and readers), groups (members of one \
-         group)\nand pipes (records moved in transactions), while clients and broker are killed \
-         with -9; see\n`tests/clients/README.md`.\n\n\
-         | client | version | scenarios |\n|---|---|---|"
+        "\n## Crash tests with real clients\n\n\
+         `scripts/test.sh full` also runs these scenarios while it kills the clients and the \
+         broker with\n`kill -9`. See `tests/clients/README.md` for details.\n\n\
+         - flights: producers write records and consumers read them back.\n\
+         - groups: several consumers share a consumer group.\n\
+         - pipes: a client copies records between topics in transactions.\n\n\
+         | Client | Version | Scenarios |\n|---|---|---|"
     ));
     for (client, pin, what) in SCENARIOS {
         line(format_args!("| {client} | {} | {what} |", pin.version()));

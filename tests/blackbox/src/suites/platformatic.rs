@@ -15,7 +15,7 @@ pub const SUITE: Suite = Suite {
     id: "platformatic",
     client: "@platformatic/kafka",
     version: "1.35.0",
-    what: "topics, a group, transactions that commit and abort",
+    what: "topic creation, a consumer group, committed and aborted transactions",
     settings: &["group.initial.rebalance.delay.ms=0"],
     further: "",
     tests: || PARTS.to_vec(),

@@ -34,7 +34,7 @@ pub const SUITE: Suite = Suite {
     id: "quixstreams",
     client: "quixstreams",
     version: "3.28.1",
-    what: "exactly-once with state: 20,000 integers by key through two kills",
+    what: "stateful exactly-once aggregation of 20,000 records, killed twice",
     settings: &["group.initial.rebalance.delay.ms=0", "log.retention.ms=-1"],
     further: "",
     tests: || WAYS.to_vec(),

@@ -15,7 +15,7 @@ pub const SUITE: Suite = Suite {
     id: "rust-rdkafka",
     client: "rust-rdkafka",
     version: "0.39.0",
-    what: "its tests, with librdkafka 2.15.1",
+    what: "integration tests, linked with librdkafka 2.15.1",
     settings: &[
         "num.partitions=3",
         "node.id=0",
@@ -90,23 +90,23 @@ const TESTS: &[&str] = &[
 const SKIPPED: &[(&str, &str)] = &[
     (
         "test_low_producers::test_base_producer_timeout",
-        "counts on a topic that takes longer than 100 ms to be there; here it is there at once",
+        "expects topic creation to take more than 100 ms; Fencepost creates the topic sooner",
     ),
     (
         "test_admin::test_configs",
-        "changes log.flush.interval.messages of the broker, which nothing here acts on: refused",
+        "alters `log.flush.interval.messages`, which Fencepost rejects because it has no effect",
     ),
     (
         "test_metadata::test_metadata",
-        "asserts that the broker is localhost:9092",
+        "expects the broker address to be localhost:9092",
     ),
     (
         "test_high_producers::test_future_producer_send",
-        "dials localhost:9092, whatever it is told",
+        "always connects to localhost:9092",
     ),
     (
         "test_high_producers::test_future_producer_send_fail",
-        "dials localhost:9092, whatever it is told",
+        "always connects to localhost:9092",
     ),
 ];
 
