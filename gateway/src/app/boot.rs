@@ -116,7 +116,7 @@ pub enum BootError {
     #[error(transparent)]
     Node(#[from] StartError),
     /// A shard could not be opened.
-    #[error("shard {shard}: {error}")]
+    #[error("failed to open shard {shard}: {error}")]
     Shard {
         /// Its number.
         shard: u32,
@@ -295,12 +295,12 @@ impl Running {
     /// Takes the broker down: snapshots, store, claims. Requests must be drained.
     pub async fn stop(&self) {
         if let Err(error) = self.node.drain().await {
-            tracing::warn!(%error, "could not say that this broker drains");
+            tracing::warn!(%error, "failed to mark this broker as draining");
         }
         self.broker.txns().flushed(FLUSH_FOR).await;
         self.broker.relinquish().await;
         if let Err(error) = self.node.stop().await {
-            tracing::warn!(%error, "could not give up what this broker owns");
+            tracing::warn!(%error, "failed to release this broker's ownership at shutdown");
         }
     }
 }
@@ -315,13 +315,13 @@ async fn leave_closed(
     let shard = shard.0;
     match &error {
         StoreError::Corrupt { path, why } => {
-            tracing::error!(shard, %error, "the shard is damaged and offline");
+            tracing::error!(shard, %error, "shard is corrupt and offline");
             node.report_damage(path, why).await;
             Ok(())
         }
         // Said once where it began, and tried again until there is.
         StoreError::Full { .. } => {
-            tracing::debug!(shard, %error, "the shard is offline until there is space");
+            tracing::debug!(shard, %error, "shard is offline until disk space is freed");
             Ok(())
         }
         _ => Err(BootError::Shard { shard, error }),
@@ -344,7 +344,11 @@ async fn start_fences(env: &Env, node: &ClusterNode, config: &BrokerConfig) -> F
     let files: Arc<dyn FenceFiles> = node.fence_files();
     let fences = Fences::start(env, files, config.producer_id_expiration_ms);
     if let Err(error) = fences.load().await {
-        tracing::error!(%error, "this broker publishes no fences until that is repaired");
+        tracing::error!(
+            %error,
+            "failed to load this broker's fence log; it cannot record fenced producer epochs \
+             until the error is fixed"
+        );
     }
     fences
 }
@@ -378,7 +382,7 @@ async fn start_node(
         ClusterNode::start_with_id(env.clone(), volume, host, identity, node, new_id).await?;
     let actual = node.view().cluster_id.clone();
     if wanted.is_some_and(|wanted| *wanted != *actual) {
-        tracing::warn!(wanted, %actual, "cluster.id has no effect: the volume already has an id");
+        tracing::warn!(wanted, %actual, "cluster.id is ignored: the data directory has another ID");
     }
     Ok(node)
 }

@@ -68,10 +68,10 @@ pub enum StartError {
 fn advice(error: &BootError) -> &'static str {
     match error {
         BootError::Node(cluster::StartError::Volume(VolumeError::ReadOnly { .. })) => {
-            "; make it writable for this process and start again"
+            "; give this process write access, then restart the broker"
         }
         BootError::Node(cluster::StartError::Volume(VolumeError::TooManyOpenFiles { .. })) => {
-            "; raise the limit of open files (ulimit -n)"
+            "; raise the open file limit (ulimit -n)"
         }
         BootError::Node(_) | BootError::Shard { .. } => "",
     }
@@ -290,14 +290,14 @@ impl Gateway {
         self.running.broker.begin_stop();
         let complete = self.server.drain(self.config.drain).await;
         if !complete {
-            tracing::warn!("some requests were not answered in time");
+            tracing::warn!("shutdown.drain.ms elapsed with requests still in flight");
         }
         self.running.stop().await;
         self.stop_admin.cancel();
         tokio::select! {
             () = self.admin => {}
             () = self.env.clock.sleep(ADMIN_STOP) => {
-                tracing::info!("the admin port is left while answers of it are not read");
+                tracing::info!("shutting down without waiting for the remaining admin clients");
             }
         }
         complete

@@ -55,9 +55,9 @@ impl Starting<'_> {
         tracing::error!(
             path,
             admin,
-            "the broker can't start without space: it waits for some"
+            "the disk is full; startup is waiting for free space"
         );
-        let why = format!("no space left for {path}; the broker starts when there is some");
+        let why = format!("no space left for {path}; startup resumes when space is freed");
         let stop = CancellationToken::new();
         // Also when the start is given up meanwhile.
         let stopped = stop.clone().drop_guard();
@@ -75,7 +75,7 @@ impl Starting<'_> {
         drop(stopped);
         match admin {
             Ok(ended) => ended.await,
-            Err(error) => tracing::warn!(%error, "the admin port was not served meanwhile"),
+            Err(error) => tracing::warn!(%error, "failed to serve the admin port during startup"),
         }
     }
 }

@@ -6,58 +6,134 @@ use super::ignored::FAMILIES;
 use super::keys::{Effect, all};
 use crate::config::topic_config::keys::{TOPIC_KEYS, Use};
 
-const HEAD: &str = "# Configuration
+const HEAD: &str = r#"# Configuration
 
-This page is generated from the table of keys (`gateway/src/config/keys.rs`); `UPDATE_GOLDEN=1
-scripts/test.sh only unit configuration` rewrites it.
+Fencepost uses Apache Kafka's broker configuration keys and adds a few of its own. Every key has a
+default, so a configuration file is optional. To use one, run `fencepost serve CONFIG`.
 
-A value comes from, in this order: a flag of the command, the environment, the file,
-`--default key=value`, the default.
+## File formats
 
-- Flags: `--override key=value`, any number of times, and the short forms `--data-dir` (`log.dirs`),
-  `--index-dir` (`index.dir`), `--broker-id` (`node.id`), `--store` (`store`), `--admin-listen`
-  (`admin.listen`), `--admin-token-file` (`admin.token.file`), `--enable-faults` (`enable.faults`),
-  `--log-format` (`logging.format`) and `--log` (`logging.filter`), which win over `--override`.
-- Environment: `FENCEPOST_LOG_DIRS` sets `log.dirs`; `KAFKA_LOG_DIRS` does too, as in Kafka's image:
-  `_` is a dot, `__` an underscore, `___` a hyphen. `FENCEPOST_` wins over `KAFKA_`; after it `__`
-  is a dot too, as between section and key: `FENCEPOST_LOG__DIRS`. Bitnami's `KAFKA_CFG_`
-  prefix works too.
-- File: `fencepost serve CONFIG`. A name that ends in `.properties` is read in Java's form, and so
-  is any other with `--properties`; anything else is TOML, where `num.partitions = 3` and `[num]`
-  with `partitions = 3` are the same; `\"max.connections\"` needs quotes beside
-  `\"max.connections.per.ip\"`. A file may be UTF-8, Latin-1, or UTF-16 with a byte order mark.
-- Providers: with `config.providers`, a value can hold `${NAME:KEY}` or `${NAME:PATH:KEY}` for
-  Kafka's `EnvVarConfigProvider`, `FileConfigProvider` and `DirectoryConfigProvider`.
+| Format | Used for | Example |
+|---|---|---|
+| Java properties | Names that end in `.properties`, or `--properties` | `num.partitions=3` |
+| TOML | All other files | `num.partitions = 3`, or `partitions = 3` under `[num]` |
 
-`log.dirs` wins over `log.dir`, and only its first directory is used. If `listeners` is not set
-and `advertised.listeners` names other listeners, the broker opens their ports and logs a warning:
-on all addresses, except that one advertised on loopback gets the default listener's host.
-A value that Kafka accepts and Fencepost cannot use is replaced by the nearest one that
-it can, with a warning. The exceptions are `node.id`, `num.partitions`, and TLS and SASL
-listeners, which are rejected.
+In TOML, quote a key that is a prefix of another key in the file, such as `"max.connections"` with
+`"max.connections.per.ip"`. Files can be UTF-8, Latin-1, or UTF-16 with a byte order mark.
 
-A value that is not allowed ends the process with exit code 2 and a line that says which key, where
-it came from, and what is allowed. A key of Kafka's that has no effect here is named once with the
-reason, and so is a key that nobody knows; with `--strict-config` both end the process with 2.
+## Precedence
 
-`fencepost check-config CONFIG` (or `serve --check-config`) says of every key that is given where it
-comes from and what it does, and everything that is wrong at once. `fencepost config dump` shows
-every key with its value and origin, `fencepost config explain KEY` what a key means.
+If several sources set a key, the first in this list wins:
 
-While a broker runs, IncrementalAlterConfigs changes the keys that are defaults of topics, of one
-broker or of every one: `kafka-configs.sh --bootstrap-server HOST:PORT --alter --entity-type brokers
---entity-default --add-config log.retention.ms=86400000`. They are kept on the volume, in force for
-all topics when the command returns, and count more than what this page's sources say: what was set
-of the one broker, then what was set of every broker, then those. `--delete-config` takes them back.
-Kafka's other dynamic configs are stored and described without effect, except that those of
-listeners, TLS and SASL are rejected. The keys that take effect are:
+1. A [dedicated flag](#flags-and-environment-variables), such as `--data-dir`
+2. `--override KEY=VALUE` (repeatable)
+3. A `FENCEPOST_*` environment variable
+4. A `KAFKA_*` environment variable
+5. The configuration file
+6. `--default KEY=VALUE` (repeatable)
+7. The built-in default
 
-";
+[Dynamic configs](#dynamic-configs) set on a running broker override all of these.
+
+## Checking a configuration
+
+These commands read the same file, environment and flags as `fencepost serve`. They do not contact
+a running broker, so they do not show dynamic configs.
+
+| Command | Output |
+|---|---|
+| `fencepost check-config [CONFIG]` | The keys that you set, with their source and effect |
+| `fencepost config dump [CONFIG]` | Every supported key, with its value and source |
+| `fencepost config explain KEY [CONFIG]` | One key's description, valid values, default and value |
+
+`check-config` (or `serve --check-config`) marks each entry as used, overridden, ignored or unknown.
+It lists an overridden value only if it differs from the one that replaced it and did not come from
+`--default`. It hides the values of ignored and unknown keys, which may be secrets.
+
+If the configuration is invalid, `check-config` exits with code 2. It reports all values of the
+wrong type or range together. Once those are fixed, it reports the listener errors and at most one
+other error, so run it again after each fix.
+
+## Invalid and unsupported settings
+
+| Setting | Result at startup |
+|---|---|
+| Invalid value | Exit code 2. The error names the key, its source and the valid values. |
+| Unknown key | A warning |
+| [Ignored Kafka key](#ignored-kafka-keys) | A warning with the reason |
+| Value that only Kafka supports | A warning. The nearest supported value applies. |
+
+`--strict-config` turns these warnings into errors with exit code 2. Some values that Kafka accepts
+are always rejected: TLS and SASL listeners, a `node.id` or `num.partitions` above the limit, and a
+positive `queued.max.request.bytes` below 1 MiB.
+
+## Flags and environment variables
+
+| Flag | Key |
+|---|---|
+| `--data-dir` | `log.dirs` |
+| `--index-dir` | `index.dir` |
+| `--broker-id` | `node.id` |
+| `--store` | `store` |
+| `--admin-listen` | `admin.listen` |
+| `--admin-token-file` | `admin.token.file` |
+| `--enable-faults` | `enable.faults` |
+| `--log-format` | `logging.format` |
+| `--log` | `logging.filter` |
+
+`FENCEPOST_LOG_DIRS`, `KAFKA_LOG_DIRS` and Bitnami's `KAFKA_CFG_LOG_DIRS` all set `log.dirs`. As in
+Kafka's container image, `_` stands for a dot, `__` for an underscore and `___` for a hyphen. In
+`FENCEPOST_*` variables, `__` also stands for a dot: `FENCEPOST_LOG__DIRS`.
+
+## Config providers
+
+If `config.providers` is set, values can contain the placeholders `${NAME:KEY}` and
+`${NAME:PATH:KEY}`. Fencepost supports Kafka's `EnvVarConfigProvider`, `FileConfigProvider` and
+`DirectoryConfigProvider`.
+
+## Related keys
+
+If one source sets both `log.dirs` and `log.dir`, `log.dirs` wins.
+
+If `listeners` is not set and `advertised.listeners` names a listener other than the default one,
+the broker listens on the advertised ports and logs a warning. These listeners bind all interfaces,
+except that a listener advertised on loopback binds the host of the default listener.
+
+## Dynamic configs
+
+IncrementalAlterConfigs changes topic defaults on a running broker:
+
+```sh
+kafka-configs.sh --bootstrap-server HOST:PORT --alter --entity-type brokers --entity-default \
+  --add-config log.retention.ms=86400000
+```
+
+The change is stored in the data directory and applies when the command returns. A value set for one
+broker overrides a cluster-wide value. Use `--delete-config` to remove a value.
+
+Listener, TLS and SASL keys are rejected. Kafka's other dynamic configs are stored and returned by
+DescribeConfigs, but only these take effect:
+
+"#;
 
 const KEYS: &str = "
 ## Keys
-| key | allowed | default | what it does |
+
+| Key | Valid values | Default | Description |
 |---|---|---|---|
+";
+
+const IGNORED: &str = "
+## Ignored Kafka keys
+
+Fencepost accepts these keys, but they have no effect.
+
+| Key | Ignored because |
+|---|---|";
+
+const FOOT: &str = "
+This page is generated from `gateway/src/config/`. To update it, run
+`UPDATE_GOLDEN=1 scripts/test.sh only unit configuration`.
 ";
 
 /// The page.
@@ -93,9 +169,7 @@ pub fn page() -> String {
             key.doc
         ));
     }
-    write(format_args!(
-        "\n## Kafka's keys that have no effect\n| key | ignored because |\n|---|---|"
-    ));
+    write(format_args!("{IGNORED}"));
     for key in all() {
         if let Effect::Ignored(why) = key.effect {
             write(format_args!("| `{}` | {why} |", key.name));
@@ -104,5 +178,6 @@ pub fn page() -> String {
     for (prefix, why) in FAMILIES {
         write(format_args!("| other `{prefix}*` | {why} |"));
     }
+    page.push_str(FOOT);
     page
 }

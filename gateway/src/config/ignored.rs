@@ -1,86 +1,111 @@
 //! Families of Kafka's keys that have no effect here, and reasons that several keys share.
 
-pub(super) const NO_THREADS: &str = "there is one worker a core";
-const OWN_FILES: &str = "it is about Kafka's own log files";
-pub(super) const NO_CLASSES: &str = "there are no Java classes to load";
-pub(super) const PLAINTEXT: &str = "only plaintext listeners are served";
+pub(super) const NO_THREADS: &str = "Fencepost runs one worker thread per CPU core";
+const OWN_FILES: &str = "it applies only to Kafka's log file format";
+pub(super) const NO_CLASSES: &str = "Fencepost cannot load Java classes";
+pub(super) const NO_REPLICATION: &str = "Fencepost does not replicate partitions";
+pub(super) const PLAINTEXT: &str = "only plaintext listeners are supported";
 
 /// Families of keys that are known and have no effect, by prefix.
 pub(super) const FAMILIES: &[(&str, &str)] = &[
-    ("log.roll.jitter.", "segments have no files of their own"),
-    ("log.flush.", "`flush.policy` says when a batch is durable"),
+    (
+        "log.roll.jitter.",
+        "segments are not stored as separate files",
+    ),
+    (
+        "log.flush.",
+        "`flush.policy` controls when batches are flushed",
+    ),
     (
         "log.cleaner.",
-        "compaction is one task, which works half of the time, without buffers of its own",
+        "compaction is a single task that runs at most half of the time and has no I/O buffers",
     ),
-    ("log.index.", "the index has no files of Kafka's form"),
+    ("log.index.", "Fencepost does not use Kafka's index files"),
     ("log.preallocate", OWN_FILES),
     ("log.segment.delete.", OWN_FILES),
     ("log.dir.failure.", OWN_FILES),
-    ("log.local.retention.", "there is no tiered storage"),
+    ("log.local.retention.", "tiered storage is not supported"),
     (
         "log.message.downconversion.",
-        "only message format v2 is served",
+        "only message format v2 is supported",
     ),
-    ("log.message.format.", "only message format v2 is served"),
-    ("group.", "only classic groups are served"),
-    ("offsets.", "offsets are files of the volume, not a topic"),
-    ("share.", "share groups are not served"),
+    ("log.message.format.", "only message format v2 is supported"),
+    ("group.", "only the classic group protocol is supported"),
+    (
+        "offsets.",
+        "committed offsets are stored in files, not in a topic",
+    ),
+    ("share.", "share groups are not supported"),
     (
         "transaction.state.",
-        "transactional ids are files of the volume, not a topic",
+        "transaction state is stored in files, not in a topic",
     ),
     (
         "transaction.two.phase.",
-        "no version that has two-phase commit is served",
+        "two-phase commit (KIP-939) is not supported",
     ),
     (
         "controller.",
-        "the controller lives on the volume and needs no settings",
+        "the controller keeps its state in the data directory and needs no configuration",
     ),
-    ("metadata.", "cluster metadata are files on the volume"),
-    ("quorum.", "there is no quorum: the volume decides"),
+    (
+        "metadata.",
+        "cluster metadata is stored in files, not in a metadata log",
+    ),
+    (
+        "quorum.",
+        "brokers coordinate through the data directory, not a quorum",
+    ),
     ("zookeeper.", "there is no ZooKeeper"),
-    ("replica.", "there are no replicas to copy"),
-    ("replication.quota.", "there are no replicas to copy"),
-    ("leader.", "there are no replicas to balance"),
-    ("auto.leader.", "there are no replicas to balance"),
-    ("follower.", "there are no replicas to copy"),
+    ("replica.", NO_REPLICATION),
+    ("replication.quota.", NO_REPLICATION),
+    ("leader.", NO_REPLICATION),
+    ("auto.leader.", NO_REPLICATION),
+    ("follower.", NO_REPLICATION),
     ("num.network.", NO_THREADS),
     ("num.io.", NO_THREADS),
     ("num.recovery.", NO_THREADS),
-    ("num.replica.", "there are no replicas to copy"),
-    ("socket.", "the operating system sizes receive buffers"),
+    ("num.replica.", NO_REPLICATION),
+    ("socket.", "Fencepost does not tune this socket option"),
     ("sasl.", PLAINTEXT),
     ("ssl.", PLAINTEXT),
     ("security.", PLAINTEXT),
     (
         "super.",
-        "there are no access rules: every client may do everything",
+        "ACLs are not supported; every client has full access",
     ),
     ("delegation.", PLAINTEXT),
     ("password.", PLAINTEXT),
     ("listener.name.", PLAINTEXT),
-    ("quota.", "there are no quotas"),
-    ("client.quota.", "there are no quotas"),
+    ("quota.", "quotas are not supported"),
+    ("client.quota.", "quotas are not supported"),
     ("metrics.", "metrics are served on the admin port"),
-    ("remote.", "there is no tiered storage"),
-    ("telemetry.", "clients' own metrics are not collected"),
+    ("remote.", "tiered storage is not supported"),
+    ("telemetry.", "client telemetry is not collected"),
     ("kafka.metrics.", "metrics are served on the admin port"),
     (
         "broker.heartbeat.",
-        "the volume keeps track of live brokers",
+        "broker liveness is tracked in the data directory",
     ),
-    ("broker.session.", "the volume keeps track of live brokers"),
+    (
+        "broker.session.",
+        "broker liveness is tracked in the data directory",
+    ),
     ("early.start.", PLAINTEXT),
-    ("unstable.", "no unstable version is served"),
-    ("eligible.", "there are no replicas"),
-    ("initial.broker.", "the volume keeps track of live brokers"),
-    ("fetch.purgatory.", "waiting requests need no purging"),
-    ("producer.purgatory.", "waiting requests need no purging"),
+    (
+        "unstable.",
+        "unstable API and feature versions are not supported",
+    ),
+    ("eligible.", NO_REPLICATION),
+    (
+        "initial.broker.",
+        "broker liveness is tracked in the data directory",
+    ),
+    ("fetch.purgatory.", "Fencepost has no request purgatory"),
+    ("producer.purgatory.", "Fencepost has no request purgatory"),
     (
         "delete.records.purgatory.",
-        "waiting requests need no purging",
+        "Fencepost has no request purgatory",
     ),
-    ("alter.log.", "there are no replicas to move"),
+    ("alter.log.", NO_REPLICATION),
 ];

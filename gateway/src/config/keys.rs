@@ -39,23 +39,18 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// What is allowed, for messages and the docs.
+    /// The valid values, for messages and the docs. The text completes "must be".
     pub fn allowed(self) -> String {
         match self {
             Self::Int { min, max } if min == max => min.to_string(),
-            Self::Int { min, max } => format!("a whole number from {min} to {max}"),
+            Self::Int { min, max } => format!("an integer from {min} to {max}"),
             Self::Ratio => "a number from 0 to 1".to_owned(),
-            Self::Rate => "a number from 1 on".to_owned(),
+            Self::Rate => "a number of at least 1".to_owned(),
             Self::Bool => "true or false".to_owned(),
-            Self::Text => "text".to_owned(),
-            Self::Choice(choices) => {
-                let named = choices.iter().map(|choice| match *choice {
-                    "" => "nothing",
-                    choice => choice,
-                });
-                named.collect::<Vec<_>>().join(" or ")
-            }
-            Self::Any => "anything".to_owned(),
+            Self::Text => "a string".to_owned(),
+            Self::Choice([first, second]) => format!("{first} or {second}"),
+            Self::Choice(choices) => format!("one of \"{}\"", choices.join("\", \"")),
+            Self::Any => "any value".to_owned(),
         }
     }
 }
@@ -138,65 +133,66 @@ const KEYS: &[Key] = &[
             "node.id",
             Kind::Int { min: 0, max: 8190 },
             "0",
-            "This broker's number. Producer ids begin with it, hence the limit.",
+            "The broker ID. It is limited to 8190 because it forms the high bits of producer IDs.",
         )
     },
     used(
         "cluster.id",
         Kind::Text,
         "",
-        "The id of a new cluster; a random one by default. An existing volume keeps its id. The \
-         environment variable `CLUSTER_ID` sets it too.",
+        "The ID of a new cluster; random if not set. An existing data directory keeps its ID. The \
+         `CLUSTER_ID` environment variable also sets this key.",
     ),
     used(
         "listeners",
         Kind::Text,
         "PLAINTEXT://127.0.0.1:9092",
-        "Where clients connect: NAME://HOST:PORT, several by commas. An empty host is every \
-         address; port 0 takes a free one. Kafka's own default is every address.",
+        "Comma-separated addresses to listen on, each as `NAME://HOST:PORT`. An empty host binds \
+         all interfaces, which is Kafka's default. Port 0 picks a free port.",
     ),
     used(
         "advertised.listeners",
         Kind::Text,
         "",
-        "What clients are told, by listener name. Without it they are told what `listeners` says, \
-         and this host's name where that is empty.",
+        "The address that clients use for each listener. Defaults to the address in `listeners`. \
+         An empty host is replaced by this machine's hostname.",
     ),
     used(
         "listener.security.protocol.map",
         Kind::Text,
         "PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL",
-        "The protocol of each listener name. Only PLAINTEXT is served.",
+        "Maps each listener name to a security protocol. Only PLAINTEXT is supported.",
     ),
     used(
         "controller.listener.names",
         Kind::Text,
         "",
-        "Listeners named here are left out: the controller has none of its own.",
+        "Listeners named here are not opened, because the controller needs no listener.",
     ),
     used(
         "config.providers",
         Kind::Text,
         "",
-        "Names of config providers, each with a `config.providers.NAME.class`.",
+        "Comma-separated names of config providers. Each needs a `config.providers.NAME.class`.",
     ),
     used(
         "admin.listen",
         Kind::Text,
         "127.0.0.1:9644",
-        "Health, metrics and transactions over HTTP. Another address than loopback needs a token.",
+        "The address of the HTTP admin port (health checks, metrics, transactions). A non-loopback \
+         address requires `admin.token.file`.",
     ),
     used(
         "admin.token.file",
         Kind::Text,
         "",
-        "A file with the token, 16 to 1024 bytes, that callers of the admin port must show.",
+        "A file that contains the bearer token for the admin port, 16 to 1024 bytes long.",
     ),
     used(
         "enable.faults",
         Kind::Bool,
         "false",
-        "Lets callers of the admin port inject faults. For tests.",
+        "Enables fault injection through the admin port. For testing only.",
     ),
     Key {
         aliases: &["log.dir", "data.dir"],
@@ -204,32 +200,34 @@ const KEYS: &[Key] = &[
             "log.dirs",
             Kind::Text,
             "data",
-            "The volume: journals and coordinator files. Of several directories only the first \
-             is used. Kafka's own default is /tmp/kafka-logs.",
+            "The data directory, also called the volume. It holds records and coordinator state. \
+             If several directories are listed, only the first is used. Kafka's default is \
+             /tmp/kafka-logs.",
         )
     },
     used(
         "index.dir",
         Kind::Text,
         "",
-        "Where the sled index lies, on a local disk; it can be rebuilt. Default: `index` in the \
-         data directory.",
+        "A directory on a local disk for the index, a sled database that can be rebuilt from the \
+         journal. Defaults to `index` in the data directory.",
     ),
     used(
         "store",
         Kind::Text,
         "sled:",
-        "Where records are kept: `sled:` (journals on the volume, with a sled index), \
-         `sled:?layout=kv` (in sled itself, for small installs), `memory:` (nothing outlives the \
-         process) or `strict:` (the same by the rules of the worst store, for tests). A data \
-         directory keeps the layout that it began with.",
+        "The storage backend. `sled:` appends records to journal files in the data directory and \
+         indexes them in sled. `sled:?layout=kv` stores records in sled itself, for small \
+         installations. `memory:` loses all data when the process exits. `strict:` is an in-memory \
+         store for tests that gives only the minimum guarantees required of a store. The layout of \
+         an existing data directory cannot be changed.",
     ),
     used(
         "flush.policy",
         Kind::Choice(&["fsync", "os"]),
         "fsync",
-        "When a batch is acknowledged: after an fdatasync, or after the write, which power loss \
-         can take back.",
+        "When a batch is acknowledged. `fsync` waits for fdatasync. `os` waits only for the write, \
+         so a power failure can lose acknowledged records.",
     ),
     used(
         "journal.segment.bytes",
@@ -238,8 +236,8 @@ const KEYS: &[Key] = &[
             max: 1 << 40,
         },
         "134217728",
-        "Size at which a journal file is closed and the next one begun. With \
-         `journal.reserved.bytes` -1, a sixteenth of the file system if that is less.",
+        "The size at which the journal rolls to a new file. If `journal.reserved.bytes` is -1, the \
+         size is capped at 1/16 of the file system.",
     ),
     used(
         "num.partitions",
@@ -248,28 +246,28 @@ const KEYS: &[Key] = &[
             max: 10_000,
         },
         "1",
-        "Partitions of a topic that is created without a number.",
+        "The default number of partitions for a new topic.",
     ),
     used(
         "virtual.replicas",
         Kind::Int { min: 1, max: 100 },
         "1",
-        "Replicas that every partition reports, for clients and suites that insist on several: \
-         this broker and brokers of the following numbers, which do not exist. It says nothing of \
-         durability: records are kept once, as they are with 1. Not a key of Kafka's.",
+        "The number of replicas that each partition reports, for clients and test suites that \
+         require several. The extra replicas use the next broker IDs and do not exist. Records are \
+         still stored once, so durability does not change. Specific to Fencepost.",
     ),
     used(
         "auto.create.topics.enable",
         Kind::Bool,
         "true",
-        "Topics are created when they are first asked for.",
+        "Whether a topic is created automatically when a client first requests its metadata.",
     ),
     used(
         "delete.topic.enable",
         Kind::Bool,
         "true",
-        "Clients may delete topics. Otherwise DeleteTopics is refused with 73 \
-         TOPIC_DELETION_DISABLED.",
+        "Whether clients can delete topics. If false, DeleteTopics fails with \
+         TOPIC_DELETION_DISABLED (73).",
     ),
     used(
         "message.max.bytes",
@@ -278,7 +276,7 @@ const KEYS: &[Key] = &[
             max: i32::MAX as i64,
         },
         "1048588",
-        "Largest batch, as sent, with its header.",
+        "The maximum size of a record batch as the producer sends it, including the batch header.",
     ),
     Key {
         aliases: &["message.timestamp.type"],
@@ -286,7 +284,8 @@ const KEYS: &[Key] = &[
             "log.message.timestamp.type",
             Kind::Choice(&["CreateTime", "LogAppendTime"]),
             "CreateTime",
-            "Whose clock stamps records: the producer's or the broker's.",
+            "Whether record timestamps are set by the producer (`CreateTime`) or by the broker \
+             (`LogAppendTime`).",
         )
     },
     Key {
@@ -298,7 +297,7 @@ const KEYS: &[Key] = &[
                 max: i64::MAX,
             },
             "9223372036854775807",
-            "How far a producer's timestamp may lie in the past.",
+            "How much earlier than the broker's time a producer's timestamp can be.",
         )
     },
     Key {
@@ -310,20 +309,20 @@ const KEYS: &[Key] = &[
                 max: i64::MAX,
             },
             "3600000",
-            "How far a producer's timestamp may lie in the future.",
+            "How much later than the broker's time a producer's timestamp can be.",
         )
     },
     used(
         "producer.id.expiration.ms",
         MILLIS,
         "86400000",
-        "A partition forgets a producer that appended nothing for so long.",
+        "How long a partition keeps a producer's state after the producer's last write.",
     ),
     used(
         "producer.id.expiration.check.interval.ms",
         MILLIS,
         "600000",
-        "How often that is looked for.",
+        "Interval between checks for expired producer state.",
     ),
     used(
         "fetch.max.bytes",
@@ -332,7 +331,7 @@ const KEYS: &[Key] = &[
             max: i32::MAX as i64,
         },
         "57671680",
-        "Largest Fetch answer, but for a first batch that is larger.",
+        "The maximum size of a Fetch response. The first batch is returned even if it is larger.",
     ),
     used(
         "max.incremental.fetch.session.cache.slots",
@@ -341,7 +340,7 @@ const KEYS: &[Key] = &[
             max: 1_000_000,
         },
         "1000",
-        "Fetch sessions that are kept.",
+        "The maximum number of cached incremental fetch sessions.",
     ),
     used(
         "socket.request.max.bytes",
@@ -350,8 +349,8 @@ const KEYS: &[Key] = &[
             max: 104_857_600,
         },
         "104857600",
-        "Largest request; for all but Produce the limit is 8 MiB. A larger value, which Kafka \
-         allows, counts as the default.",
+        "The maximum size of a request. Requests other than Produce are also limited to 8 MiB. \
+         Kafka allows values above the default; Fencepost lowers them to the default.",
     ),
     used(
         "socket.send.buffer.bytes",
@@ -360,10 +359,9 @@ const KEYS: &[Key] = &[
             max: i32::MAX as i64,
         },
         "102400",
-        "What the system is asked to hold of a connection's answers until the client's system has \
-         them; it may take twice as much, and has limits of its own. More is faster over long \
-         distances; with a few KiB each answer waits for the client's system many times; -1 leaves \
-         it to the system.",
+        "The send buffer size (SO_SNDBUF) of client sockets; -1 uses the OS default. The OS may \
+         double or cap the value. A larger buffer helps on high-latency links. With only a few \
+         KiB, a response needs many round trips.",
     ),
     used(
         "queued.max.request.bytes",
@@ -372,11 +370,12 @@ const KEYS: &[Key] = &[
             max: 1 << 40,
         },
         "50331648",
-        "Bytes of requests in memory, over all connections; beyond it, connections are not read, \
-         but for one frame at a time and a request of up to 4 KiB of each. A quarter is for \
-         requests of up to 64 KiB. While others wait for room, a connection is closed whose \
-         request does not bring 64 KiB in 5 s, or all of it in 30 s and a second for each MiB. -1 \
-         is the default here: there is always a limit. (Kafka's default is none.)",
+        "The memory budget for requests across all connections: at least 1048576, or -1 for the \
+         default. Unlike in Kafka, there is always a limit. A quarter is reserved for requests of \
+         up to 64 KiB. When the budget is used up, the broker stops reading, except for one \
+         request at a time and one request of up to 4 KiB per connection. While other connections \
+         wait for memory, a connection is closed if it sends less than 64 KiB of its request in 5 \
+         s, or does not finish it in 30 s plus 1 s per MiB.",
     ),
     used(
         "queued.max.response.bytes",
@@ -385,18 +384,18 @@ const KEYS: &[Key] = &[
             max: 1 << 40,
         },
         "134217728",
-        "Bytes of Fetch answers, and of others of 64 KiB and more that describe things, in memory, \
-         over all connections, counted as they are sent; they may take twice as many. With little \
-         left, answers of Fetch are smaller; with none, a Fetch waits for `max.wait.ms` of its \
-         client and answers without records, others wait, and a connection that takes less than \
-         64 KiB of its answers in 5 s is closed. One answer at a time goes beyond it. -1 is the \
-         default. Not a key of Kafka's.",
+        "The memory budget across all connections for Fetch responses and for describe responses \
+         of 64 KiB or more: at least 1048576, or -1 for the default. It counts bytes on the wire; \
+         memory use can be twice that. Fetch responses shrink as the budget runs low. When it is \
+         used up, a Fetch waits for the client's `fetch.max.wait.ms` and returns no records, other \
+         requests wait, and a connection that reads less than 64 KiB in 5 s is closed. One \
+         response at a time can exceed the budget. Specific to Fencepost.",
     ),
     used(
         "max.connections",
         COUNT,
         "2147483647",
-        "Open connections; more are closed at once.",
+        "The maximum number of open connections. Further connections are closed immediately.",
     ),
     used(
         "max.connections.per.ip",
@@ -405,7 +404,8 @@ const KEYS: &[Key] = &[
             max: i32::MAX as i64,
         },
         "2147483647",
-        "Open connections from one address; more are closed at once.",
+        "The maximum number of open connections from one IP address. Further connections are \
+         closed immediately.",
     ),
     used(
         "connections.max.idle.ms",
@@ -414,14 +414,14 @@ const KEYS: &[Key] = &[
             max: i64::MAX,
         },
         "600000",
-        "A connection that is owed no answer is closed when nothing happened on it for so long; -1 \
-         is never.",
+        "How long a connection with no pending response can be idle before it is closed; -1 \
+         disables the timeout.",
     ),
     used(
         "connections.write.stall.ms",
         MILLIS,
         "30000",
-        "A connection whose client takes none of its answers for so long is closed.",
+        "A connection is closed if its client reads no response data for this long.",
     ),
     used(
         "shutdown.drain.ms",
@@ -430,20 +430,20 @@ const KEYS: &[Key] = &[
             max: 600_000,
         },
         "5000",
-        "At SIGTERM, how long requests that are under way may take; a client that takes none of \
-         its answers for a quarter of that is closed before. What comes behind it has to be done, \
-         too, before who stops the broker kills it: `docker stop` waits for 10 s.",
+        "How long shutdown waits for in-flight requests after SIGTERM. A client that reads no \
+         response data for a quarter of this time is disconnected early. Leave time for the rest \
+         of the shutdown before your supervisor kills the broker; `docker stop` waits 10 s.",
     ),
     used(
         "logging.format",
         Kind::Choice(&["auto", "pretty", "json", "logfmt"]),
         "auto",
-        "Log lines for people or for machines; `auto` is pretty on a terminal, else json.",
+        "The log format. `auto` selects `pretty` on a terminal and `json` otherwise.",
     ),
     used(
         "logging.filter",
         Kind::Text,
         "info",
-        "What is logged, in the form `level` or `target=level,...`.",
+        "The log level, as `LEVEL` or `TARGET=LEVEL,...`. `RUST_LOG` also sets this key.",
     ),
 ];

@@ -25,7 +25,7 @@ pub struct Endpoint {
     pub port: u16,
 }
 
-const FORM: &str = "NAME://HOST:PORT, several by commas";
+const FORM: &str = "a comma-separated list of NAME://HOST:PORT";
 
 /// Reads the listeners. `hostname` is what clients are told where a listener is bound to every
 /// address.
@@ -54,7 +54,8 @@ pub(super) fn judged(
     let advertised = kept(advertised, &mut wrong);
     let protocols = kept(protocols(settings), &mut wrong);
     if bound.is_empty() && wrong.is_empty() {
-        wrong.push(settings.refuse("listeners", format!("at least one of {FORM}")));
+        let allowed = format!("{FORM} with at least one non-controller listener");
+        wrong.push(settings.refuse("listeners", allowed));
     }
     if !wrong.is_empty() {
         return (Vec::new(), wrong);
@@ -66,7 +67,7 @@ pub(super) fn judged(
     wrong.extend(unknown.map(|(name, _)| {
         settings.refuse(
             "advertised.listeners",
-            format!("the names of `listeners`, which have no {name}"),
+            format!("a subset of listeners; {name} is advertised but missing from listeners"),
         )
     }));
     let advertised: BTreeMap<_, _> = advertised.into_iter().collect();
@@ -138,7 +139,7 @@ fn reachable(
             Err(settings.refuse(
                 key,
                 format!(
-                    "an address that clients can connect to; {name} would tell them {}. Set \
+                    "an address that clients can connect to, but {name} would advertise {}; set \
                      advertised.listeners={name}://HOST:{port}",
                     told.host
                 ),
@@ -148,7 +149,7 @@ fn reachable(
             Some(host) => Ok(Endpoint { host, port }),
             None => Err(settings.refuse(
                 "listeners",
-                format!("a host, because this one has no name: {name}://HOST:{port}"),
+                format!("{name}://HOST:{port} with a host, because this machine has no hostname"),
             )),
         },
         _ => Ok(told),
@@ -172,7 +173,8 @@ fn endpoints(
             continue;
         }
         if endpoints.iter().any(|(known, _)| *known == name) {
-            return Err(settings.refuse(key, format!("each name once; {name} comes twice")));
+            let allowed = format!("a list with unique listener names; {name} is used twice");
+            return Err(settings.refuse(key, allowed));
         }
         endpoints.push((name, endpoint));
     }
@@ -208,7 +210,7 @@ fn check_ports(settings: &Settings, bound: &[(String, Endpoint)]) -> Result<(), 
         let is_v4 = endpoint.host.parse().ok().map(|ip: IpAddr| ip.is_ipv4());
         let mut families = [true, false].into_iter().filter(|v4| is_v4 != Some(!v4));
         if endpoint.port != 0 && !families.all(|v4| taken.insert((endpoint.port, v4))) {
-            let allowed = format!("each port once; {} comes twice", endpoint.port);
+            let allowed = format!("a list with unique ports; {} is used twice", endpoint.port);
             return Err(settings.refuse("listeners", allowed));
         }
     }
@@ -236,7 +238,7 @@ fn protocols(settings: &Settings) -> Result<BTreeMap<String, String>, ConfigErro
                 name.trim().to_ascii_uppercase(),
                 protocol.trim().to_ascii_uppercase(),
             )),
-            None => Err(settings.refuse(key, "NAME:PROTOCOL, several by commas")),
+            None => Err(settings.refuse(key, "a comma-separated list of NAME:PROTOCOL")),
         })
         .collect()
 }
@@ -250,13 +252,13 @@ fn check_protocol(
         Some("PLAINTEXT") => Ok(()),
         Some(other) => Err(settings.refuse(
             "listeners",
-            format!("listeners of protocol PLAINTEXT; {name} is {other}, which is not served"),
+            format!("PLAINTEXT only; listener {name} uses {other}, which is not supported"),
         )),
         None => Err(settings.refuse(
             "listeners",
             format!(
-                "PLAINTEXT as a name, or any name with a protocol: \
-                 listener.security.protocol.map={name}:PLAINTEXT"
+                "a list of listeners with known security protocols, but {name} has none; add \
+                 {name}:PLAINTEXT to listener.security.protocol.map"
             ),
         )),
     }

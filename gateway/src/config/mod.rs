@@ -287,10 +287,11 @@ fn groups(settings: &Settings) -> Result<GroupConfig, ConfigError> {
 fn store(settings: &Settings) -> Result<(StoreKind, PathBuf), ConfigError> {
     let dirs = settings.get("log.dirs").value;
     if dirs.is_empty() {
-        return Err(settings.refuse("log.dirs", "one directory"));
+        return Err(settings.refuse("log.dirs", "a directory path"));
     }
     let url = settings.get("store").value;
-    let refuse = || settings.refuse("store", "sled:, sled:?layout=kv, memory: or strict:");
+    let stores = r#"one of "sled:", "sled:?layout=kv", "memory:", "strict:""#;
+    let refuse = || settings.refuse("store", stores);
     let (scheme, rest) = url.split_once(':').ok_or_else(refuse)?;
     let (path, option) = match rest.split_once('?') {
         Some((path, option)) => (path, option.split_once('=').ok_or_else(refuse)?),
@@ -299,7 +300,7 @@ fn store(settings: &Settings) -> Result<(StoreKind, PathBuf), ConfigError> {
     let named = Path::new(path.strip_prefix("//").unwrap_or(path));
     let names_another = !path.is_empty() && named != Path::new(&dirs);
     if scheme == "sled" && names_another && settings.given("log.dirs").is_some() {
-        let allowed = format!("sled: alone, or sled:{dirs}, which is log.dirs");
+        let allowed = format!("\"sled:\" or \"sled:{dirs}\" to match log.dirs");
         return Err(settings.refuse("store", allowed));
     }
     let data_dir = if path.is_empty() {
@@ -349,11 +350,11 @@ fn admin_token(settings: &Settings) -> Result<Option<admin_api::Token>, ConfigEr
         return Ok(None);
     }
     let text = read_text(Path::new(&path), 1)
-        .map_err(|error| refuse(format!("a file with a token ({error})")))?;
+        .map_err(|error| refuse(format!("a readable token file; failed to read it: {error}")))?;
     let token = admin_api::Token::new(&text);
     token
         .map(Some)
-        .map_err(|why| refuse(format!("a file with a token ({why})")))
+        .map_err(|why| refuse(format!("a file that contains a valid token; {why}")))
 }
 
 fn admin(settings: &Settings, has_token: bool) -> Result<SocketAddr, ConfigError> {
@@ -363,11 +364,11 @@ fn admin(settings: &Settings, has_token: bool) -> Result<SocketAddr, ConfigError
         .to_socket_addrs()
         .ok()
         .and_then(|mut addresses| addresses.next())
-        .ok_or_else(|| refuse("HOST:PORT"))?;
+        .ok_or_else(|| refuse("HOST:PORT with a resolvable host"))?;
     if !has_token && !address.ip().to_canonical().is_loopback() {
         return Err(refuse(
-            "a loopback address, such as 127.0.0.1:9644; any other needs --admin-token-file: \
-             without it the admin port has no authentication",
+            "a loopback address, such as 127.0.0.1:9644, because the admin port has no \
+             authentication; set --admin-token-file to use another address",
         ));
     }
     Ok(address)

@@ -24,7 +24,7 @@ pub(super) fn rules(settings: &Settings) -> Result<RetentionRules, ConfigError> 
     let (name, retention_ms) =
         first_given(settings, &RETENTION)?.unwrap_or(("log.retention.ms", defaults.retention_ms));
     if retention_ms == 0 {
-        return Err(settings.refuse(name, "-1, or at least 1"));
+        return Err(settings.refuse(name, "-1 (no limit) or at least 1"));
     }
     let roll = first_given(settings, &ROLL)?;
     Ok(RetentionRules {

@@ -110,7 +110,7 @@ impl fmt::Display for Unused {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// A value that is not allowed.
-    #[error("{key} = {value:?} ({origin}): allowed is {allowed}")]
+    #[error("{key} = {value:?} ({origin}): must be {allowed}")]
     Value {
         /// The key.
         key: String,
@@ -118,11 +118,11 @@ pub enum ConfigError {
         value: String,
         /// Where it came from.
         origin: Origin,
-        /// What is allowed.
+        /// The valid values. The text completes "must be".
         allowed: String,
     },
     /// A file that cannot be read or is not in its format.
-    #[error("configuration file {path}: {why}")]
+    #[error("failed to load configuration file {path}: {why}")]
     File {
         /// The file.
         path: String,
@@ -130,10 +130,10 @@ pub enum ConfigError {
         why: String,
     },
     /// A flag that is not in the form key=value.
-    #[error("--override {0:?}: allowed is key=value")]
+    #[error("--override {0:?}: must be in the form key=value")]
     Override(String),
     /// Keys without effect where none are allowed.
-    #[error("--strict-config: {0}")]
+    #[error("--strict-config rejects ignored and unknown keys: {0}")]
     Strict(String),
 }
 
@@ -226,7 +226,7 @@ impl Settings {
                     self.set(name, &value, setting.origin);
                 }
                 Err(why) => {
-                    let error = self.refuse(name, format!("a placeholder with a value; {why}"));
+                    let error = self.refuse(name, format!("a resolvable placeholder; {why}"));
                     self.given.remove(name);
                     self.conflicts.push(error);
                 }
@@ -240,8 +240,8 @@ impl Settings {
             }
         } else if let Some(derived) = listeners::derived(self) {
             self.warnings.push(format!(
-                "listeners is derived from advertised.listeners; an empty host is every address: \
-                 {derived}"
+                "listeners is not set, so it was derived from advertised.listeners: {derived} (an \
+                 empty host binds all interfaces)"
             ));
             self.set("listeners", &derived, advertised.origin);
         }
@@ -258,7 +258,7 @@ impl Settings {
                 key: name.to_owned(),
                 value: value.to_owned(),
                 origin: origin.clone(),
-                allowed: format!("{:?}, as {named} says ({})", before.value, before.origin),
+                allowed: format!("{:?} to match {named} ({})", before.value, before.origin),
             });
         }
     }
@@ -346,7 +346,7 @@ impl Settings {
         let number = setting.value.parse::<i64>().ok();
         number
             .and_then(|number| T::try_from(number).ok())
-            .ok_or_else(|| self.refuse(name, "a whole number"))
+            .ok_or_else(|| self.refuse(name, "an integer"))
     }
 
     /// Whether a value is `true`.
@@ -354,7 +354,7 @@ impl Settings {
         self.get(name).value.eq_ignore_ascii_case("true")
     }
 
-    /// The error for the value of a key.
+    /// The error for the value of a key. `allowed` completes "must be".
     pub fn refuse(&self, name: &str, allowed: impl Into<String>) -> ConfigError {
         let Setting { value, origin } = self.get(name);
         ConfigError::Value {

@@ -72,7 +72,7 @@ pub fn read_file(settings: &mut Settings, path: &Path, form: FileForm) -> Result
         let line = 1 + before.filter(|byte| *byte == b'\n').count();
         let why = error.message();
         fail(format!(
-            "line {line}: invalid TOML: {why} (use --properties for Java's format)"
+            "line {line}: invalid TOML: {why} (for a Java properties file, use --properties)"
         ))
     })?;
     for (key, value) in flatten(&table).map_err(fail)? {
@@ -154,7 +154,7 @@ fn scalar(name: &str, value: &toml::Value) -> Result<String, String> {
         toml::Value::Float(number) => Ok(number.to_string()),
         toml::Value::Boolean(truth) => Ok(truth.to_string()),
         _ => Err(format!(
-            "{name}: a text, a number or true or false is expected"
+            "{name} must be a string, number or boolean, or a flat array of these"
         )),
     }
 }

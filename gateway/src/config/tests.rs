@@ -64,16 +64,16 @@ fn every_default_in_the_table_is_allowed_and_no_name_comes_twice() {
 #[test]
 fn wrong_values_say_which_where_and_what_is_allowed() {
     for (key, value, allowed) in [
-        ("num.partitions", "zero", "a whole number from 1 to 10000"),
-        ("num.partitions", "0", "a whole number from 1 to 10000"),
-        ("node.id", "8191", "a whole number from 0 to 8190"),
-        ("node.id", "", "a whole number from 0 to 8190"),
+        ("num.partitions", "zero", "an integer from 1 to 10000"),
+        ("num.partitions", "0", "an integer from 1 to 10000"),
+        ("node.id", "8191", "an integer from 0 to 8190"),
+        ("node.id", "", "an integer from 0 to 8190"),
         ("auto.create.topics.enable", "yes", "true or false"),
         ("flush.policy", "never", "fsync or os"),
         (
             "log.cleanup.policy",
             "sweep",
-            "delete or compact or compact,delete or delete,compact or nothing",
+            r#"one of "delete", "compact", "compact,delete", "delete,compact", """#,
         ),
         (
             "log.cleaner.min.cleanable.ratio",
@@ -83,52 +83,52 @@ fn wrong_values_say_which_where_and_what_is_allowed() {
         (
             "store",
             "tape:",
-            "sled:, sled:?layout=kv, memory: or strict:",
+            r#"one of "sled:", "sled:?layout=kv", "memory:", "strict:""#,
         ),
         (
             "store",
             "sled",
-            "sled:, sled:?layout=kv, memory: or strict:",
+            r#"one of "sled:", "sled:?layout=kv", "memory:", "strict:""#,
         ),
         (
             "store",
             "sled:?layout=heap",
-            "sled:, sled:?layout=kv, memory: or strict:",
+            r#"one of "sled:", "sled:?layout=kv", "memory:", "strict:""#,
         ),
         (
             "store",
             "memory:here",
-            "sled:, sled:?layout=kv, memory: or strict:",
+            r#"one of "sled:", "sled:?layout=kv", "memory:", "strict:""#,
         ),
         (
             "store",
             "strict:?uncertain=",
-            "sled:, sled:?layout=kv, memory: or strict:",
+            r#"one of "sled:", "sled:?layout=kv", "memory:", "strict:""#,
         ),
         ("queued.max.request.bytes", "1000", "-1 or at least 1048576"),
-        ("admin.listen", "9644", "HOST:PORT"),
+        ("admin.listen", "9644", "HOST:PORT with a resolvable host"),
         (
             "min.insync.replicas",
             "abc",
-            "a whole number from 1 to 2147483647",
+            "an integer from 1 to 2147483647",
         ),
         ("log.preallocate", "maybe", "true or false"),
         (
             "admin.listen",
             "0.0.0.0:9644",
-            "a loopback address, such as 127.0.0.1:9644; any other needs --admin-token-file: \
-             without it the admin port has no authentication",
+            "a loopback address, such as 127.0.0.1:9644, because the admin port has no \
+             authentication; set --admin-token-file to use another address",
         ),
         (
             "admin.token.file",
             "/nowhere/at/all",
-            "a file with a token (No such file or directory (os error 2))",
+            "a readable token file; failed to read it: No such file or directory (os error 2)",
         ),
     ] {
         let error = config(&[(key, value)]).unwrap_err().to_string();
         assert_eq!(
             error,
-            format!("{key} = {value:?} (library): allowed is {allowed}")
+            format!("{key} = {value:?} (library): must be {allowed}")
         );
     }
 }
@@ -204,7 +204,8 @@ fn warnings_name_the_reason_or_the_likely_meaning_once() {
     }
     let expected = [
         "process.roles (file f line 3) is ignored because every broker can be the controller",
-        "log.roll.jitter.ms (file f line 3) is ignored because segments have no files of their own",
+        "log.roll.jitter.ms (file f line 3) is ignored because segments are not stored as separate \
+         files",
         "num.partition (file f line 3) is not a known key; did you mean num.partitions?",
         "no.such.thing (file f line 3) is not a known key",
     ];
@@ -336,28 +337,28 @@ fn listeners_that_kafka_refuses_are_refused() {
         (&[("listeners", "")], "at least one"),
         (
             &[("listeners", "PLAINTEXT://:1,PLAINTEXT://:2")],
-            "PLAINTEXT comes twice",
+            "PLAINTEXT is used twice",
         ),
         (
             &[("listeners", "SSL://:1")],
-            "SSL is SSL, which is not served",
+            "listener SSL uses SSL, which is not supported",
         ),
         (
             &[("listeners", "OUT://:1")],
-            "listener.security.protocol.map=OUT:PLAINTEXT",
+            "add OUT:PLAINTEXT to listener.security.protocol.map",
         ),
         (
             &[("listeners", "PLAINTEXT://0.0.0.0:9")],
             "advertised.listeners=PLAINTEXT://HOST:9",
         ),
-        (&[("listeners", "PLAINTEXT://[::]:9")], "would tell them ::"),
+        (&[("listeners", "PLAINTEXT://[::]:9")], "would advertise ::"),
         (
             &[("advertised.listeners", "PLAINTEXT://0.0.0.0:9")],
             "advertised.listeners = \"PLAINTEXT://0.0.0.0:9\"",
         ),
         (
             &[("advertised.listeners", "OTHER://h:9")],
-            "which have no OTHER",
+            "OTHER is advertised but missing from listeners",
         ),
         (
             &[("listener.security.protocol.map", "PLAINTEXT")],
@@ -368,7 +369,7 @@ fn listeners_that_kafka_refuses_are_refused() {
                 ("listeners", "A://:9,B://:9"),
                 ("listener.security.protocol.map", "A:PLAINTEXT,B:PLAINTEXT"),
             ],
-            "each port once; 9 comes twice",
+            "unique ports; 9 is used twice",
         ),
     ];
     for (pairs, expected) in cases {
@@ -396,12 +397,12 @@ fn every_wrong_listener_is_named() {
         ("advertised.listeners", "X://h:1,Y://h:2"),
     ]);
     let expected = [
-        "2 comes twice",
-        "which have no X",
-        "which have no Y",
-        "SSL is SSL",
+        "2 is used twice",
+        "X is advertised but missing",
+        "Y is advertised but missing",
+        "SSL uses SSL",
         "OUT:PLAINTEXT",
-        "PLAINTEXT would tell them 0.0.0.0",
+        "PLAINTEXT would advertise 0.0.0.0",
     ];
     assert_eq!(named.len(), expected.len(), "{named:?}");
     for (error, expected) in named.iter().zip(expected) {
@@ -438,7 +439,7 @@ fn two_names_of_a_key_must_agree_where_they_stand_beside_each_other() {
     let error = config(&[("node.id", "1"), ("broker.id", "0")]).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "broker.id = \"0\" (library): allowed is \"1\", as node.id says (library)"
+        "broker.id = \"0\" (library): must be \"1\" to match node.id (library)"
     );
     let dirs = config(&[("log.dirs", "/b,/c"), ("log.dir", "/a")]).unwrap();
     assert_eq!(dirs.data_dir.to_str(), Some("/b"));

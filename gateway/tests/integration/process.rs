@@ -260,16 +260,19 @@ fn wrong_arguments_and_values_exit_with_2_and_say_why() {
         (vec!["--no-such-flag"], "--no-such-flag"),
         (
             vec!["--broker-id", "x"],
-            "node.id = \"x\" (flag --broker-id): allowed is",
+            "node.id = \"x\" (flag --broker-id): must be",
         ),
         (
             vec!["--broker-id", "-1"],
-            "allowed is a whole number from 0 to 8190",
+            "must be an integer from 0 to 8190",
         ),
-        (vec!["--override", "num.partitions"], "allowed is key=value"),
+        (
+            vec!["--override", "num.partitions"],
+            "must be in the form key=value",
+        ),
         (
             vec![file],
-            "line 3): allowed is a whole number from 1 to 10000",
+            "line 3): must be an integer from 1 to 10000",
         ),
         (vec!["no-such-file"], "no-such-file"),
         (vec!["--log", "a=b=c"], "logging.filter"),

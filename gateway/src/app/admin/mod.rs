@@ -91,14 +91,14 @@ impl Health {
             .now_ms()
             .saturating_sub(self.beat_ms.load(Ordering::Relaxed));
         if u128::from(silent) > BEAT_LATE.as_millis() {
-            return Err(format!("no worker has run for {silent} ms"));
+            return Err(format!("no worker thread has responded for {silent} ms"));
         }
         Ok(())
     }
 
     fn accepting(&self) -> Result<(), String> {
         if self.draining.load(Ordering::Relaxed) {
-            return Err("the process is stopping".to_owned());
+            return Err("the broker is shutting down".to_owned());
         }
         Ok(())
     }
@@ -106,8 +106,8 @@ impl Health {
     fn owner(&self) -> Result<(), String> {
         match *self.parts.node.status().borrow() {
             NodeStatus::Running => Ok(()),
-            NodeStatus::Fenced => Err("another process of this broker has taken over".to_owned()),
-            NodeStatus::Stopped => Err("the broker has given up what it owned".to_owned()),
+            NodeStatus::Fenced => Err("another process took over this broker ID".to_owned()),
+            NodeStatus::Stopped => Err("the broker has stopped and released ownership".to_owned()),
         }
     }
 }
@@ -116,7 +116,7 @@ impl Health {
 fn serving(condition: &Condition) -> [Check; 2] {
     let shards = match condition.closed.first() {
         Some(first) if condition.closed.len() == condition.shards => {
-            Check::new("shards", Err(format!("all are offline; {first}")))
+            Check::new("shards", Err(format!("all shards are offline; {first}")))
         }
         first => Check::degraded("shards", first.map(|_| condition.closed.join("; "))),
     };
@@ -129,9 +129,14 @@ fn serving(condition: &Condition) -> [Check; 2] {
         ..
     } = condition;
     let example = example.as_ref();
-    let away = example.map(|example| format!("{offline} of {partitions} are offline; {example}"));
+    let away = example.map(|example| {
+        format!("{offline} of {partitions} partitions are offline; for example, {example}")
+    });
     let lost = cut_example.as_ref().map(|example| {
-        format!("{cut} of {partitions} have lost acknowledged records at their end; {example}")
+        format!(
+            "{cut} of {partitions} partitions lost acknowledged records at the end of the log; \
+             for example, {example}"
+        )
     });
     let why: Vec<String> = away.into_iter().chain(lost).collect();
     let why = (!why.is_empty()).then(|| why.join("; "));
@@ -140,14 +145,13 @@ fn serving(condition: &Condition) -> [Check; 2] {
 
 /// What coordinators can't answer for yet, in slots.
 fn loading(txns: usize, groups: usize) -> Option<String> {
-    (txns + groups > 0).then(|| {
-        format!("being taken over: {txns} slots of transactional ids, {groups} slots of groups")
-    })
+    (txns + groups > 0)
+        .then(|| format!("still loading {txns} transaction slots and {groups} group slots"))
 }
 
 /// What coordinators can't do while the volume takes nothing.
 fn unwritten() -> String {
-    "commits and transactions are answered with retriable codes: nothing is written".to_owned()
+    "disk writes are failing; offset commits and transactions get retriable errors".to_owned()
 }
 
 impl Health {
@@ -167,18 +171,18 @@ impl Views for Health {
 
     fn checks(&self) -> Vec<Check> {
         let full = self.parts.space.is_full();
-        let full = full.then(|| "it is full: writes are refused until space is free".to_owned());
+        let full = full.then(|| "the disk is full; writes fail until space is freed".to_owned());
         let refused = self.parts.node.refused();
         let damaged = self.damaged();
         let count = damaged.len();
         let damaged = damaged.first();
-        let damaged = damaged.map(|first| format!("{count} damaged, such as {first}"));
+        let damaged = damaged.map(|first| format!("{count} corrupt, including {first}"));
         let condition = self.parts.broker.condition();
         let [shards, partitions] = serving(&condition);
         let (txns, groups) = (self.parts.broker.txns(), self.parts.broker.offsets());
         let coordinators = loading(txns.slots_loading(), groups.slots_loading());
         let coordinators = coordinators.or_else(|| refused.is_some().then(unwritten));
-        let disk = full.or_else(|| refused.map(|why| format!("it is not written: {why}")));
+        let disk = full.or_else(|| refused.map(|why| format!("disk writes are failing: {why}")));
         vec![
             Check::new("workers", self.workers()),
             Check::new("listeners", self.accepting()),
@@ -257,7 +261,7 @@ fn on_thread(
             .enable_all()
             .build();
         if let Err(error) = runtime.and_then(|runtime| runtime.block_on(serving)) {
-            tracing::error!(%error, "the admin port is not served");
+            tracing::error!(%error, "failed to serve the admin port");
         }
     };
     env.runtime.spawn_io("admin", Box::pin(task))

@@ -128,7 +128,7 @@ impl TxnViews for Transactions {
     }
 
     fn id_pattern(&self, pattern: &str) -> Result<IdPattern, String> {
-        let wrong = |_| "it must be a regular expression, of a size that can be served".to_owned();
+        let wrong = |_| "must be a valid regular expression that is not too complex".to_owned();
         let compiled = list_transactions::pattern(pattern).map_err(wrong)?;
         Ok(Box::new(move |id| {
             let compiled = compiled.as_ref();
@@ -303,7 +303,7 @@ async fn finish(txns: Txns) -> Pass {
                 Ok(true) => Ok(true),
                 Ok(false) => Err(match txns.why_stuck(&id) {
                     Some(why) => why.to_string(),
-                    None => "it is being carried out".to_owned(),
+                    None => "the commit or abort is still in progress".to_owned(),
                 }),
                 Err(error) => Err(error.to_string()),
             }
@@ -354,7 +354,7 @@ fn start_worker(env: &Env) -> mpsc::Sender<Job> {
         while let Some(job) = queue.recv().await {
             // A defect in one answer is none of the others.
             if std::panic::catch_unwind(AssertUnwindSafe(job)).is_err() {
-                tracing::error!("a request of the admin surface could not be answered");
+                tracing::error!("an admin API request handler panicked");
             }
         }
     };
@@ -386,11 +386,11 @@ impl IoTask {
         let job: Read = Box::new(move |files| {
             Box::pin(async move {
                 if done.send(read(files).await).is_err() {
-                    tracing::debug!("nobody waits for these files any more");
+                    tracing::debug!("admin request was canceled during a file read");
                 }
             })
         });
-        let stopped = || "the broker stops".to_owned();
+        let stopped = || "the broker is shutting down".to_owned();
         self.0.send(job).await.map_err(|_| stopped())?;
         wait.await.unwrap_or_else(|_| Err(stopped()))
     }

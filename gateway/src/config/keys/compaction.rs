@@ -12,20 +12,21 @@ pub(super) const KEYS: &[Key] = &[
         "log.cleanup.policy",
         Kind::Choice(&["delete", "compact", "compact,delete", "delete,compact", ""]),
         "delete",
-        "How old records go: by age and size, because there is a newer one of their key, both, or, \
-         if it is empty, not at all.",
+        "The default cleanup policy of topics. `delete` removes old segments by age and size. \
+         `compact` keeps the latest record for each key. Both can be listed; an empty value \
+         disables cleanup.",
     ),
     used(
         "log.cleaner.enable",
         Kind::Bool,
         "true",
-        "Whether topics with `cleanup.policy` compact are compacted.",
+        "Whether the broker compacts topics whose `cleanup.policy` includes `compact`.",
     ),
     used(
         "log.cleaner.backoff.ms",
         MILLIS,
         "15000",
-        "How often it is looked for partitions that need it.",
+        "Interval between checks for partitions that need compaction.",
     ),
     used(
         "log.cleaner.dedupe.buffer.size",
@@ -34,38 +35,39 @@ pub(super) const KEYS: &[Key] = &[
             max: 1 << 40,
         },
         "134217728",
-        "Bytes of memory for the keys of the partitions that are compacted together. What has more \
-         is compacted part by part.",
+        "The memory, in bytes, for the keys of partitions that are compacted together. If the keys \
+         do not fit, compaction proceeds in several steps.",
     ),
     used(
         "log.cleaner.io.max.bytes.per.second",
         Kind::Rate,
         "1.7976931348623157E308",
-        "How much compaction reads and writes at most, on average. Whatever it is, compaction \
-         rests as long as it has worked.",
+        "The maximum average rate of compaction reads and writes. Regardless of this limit, \
+         compaction pauses for as long as it has worked.",
     ),
     used(
         "log.cleaner.min.cleanable.ratio",
         Kind::Ratio,
         "0.5",
-        "How much of a partition must be new before it is compacted.",
+        "The fraction of a partition that must be uncompacted before compaction starts.",
     ),
     used(
         "log.cleaner.min.compaction.lag.ms",
         FROM_ZERO,
         "0",
-        "How long a record is left alone.",
+        "The minimum time that a record stays uncompacted.",
     ),
     used(
         "log.cleaner.max.compaction.lag.ms",
         MILLIS,
         "9223372036854775807",
-        "After so long a record is compacted, however little is new.",
+        "The age at which an uncompacted record triggers compaction, regardless of \
+         `log.cleaner.min.cleanable.ratio`.",
     ),
     used(
         "log.cleaner.delete.retention.ms",
         FROM_ZERO,
         "86400000",
-        "How long a record without value stays once it is the only one of its key.",
+        "How long a tombstone is kept after compaction has removed the older records for its key.",
     ),
 ];

@@ -7,28 +7,29 @@ pub(super) const KEYS: &[Key] = &[
         "validate",
         Kind::Choice(&["header", "full"]),
         "full",
-        "`full` decompresses each batch, to at most 64 MiB, and checks its records as Kafka does. \
-         `header` saves that CPU time, but trusts the timestamp in the batch header: with clients \
-         that write a wrong one, retention can delete new records. Not a key of Kafka's.",
+        "How compressed batches are validated. `full` decompresses each batch, up to 64 MiB, and \
+         checks its records as Kafka does. `header` saves that CPU time but trusts the timestamp \
+         in the batch header: if a client writes a wrong timestamp, retention can delete new \
+         records. Specific to Fencepost.",
     ),
     used(
         "compression.type",
         Kind::Choice(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]),
         "producer",
-        "The codec of stored batches; batches in another codec are recompressed. `producer` keeps \
-         them as they were sent.",
+        "The compression codec of stored batches. Batches that use another codec are recompressed. \
+         `producer` stores batches as they were sent.",
     ),
     used(
         "compression.gzip.level",
         Kind::Choice(&["-1", "1", "2", "3", "4", "5", "6", "7", "8", "9"]),
         "-1",
-        "The level when the broker recompresses with gzip; -1 is 6.",
+        "The compression level used to recompress with gzip; -1 selects level 6.",
     ),
     used(
         "compression.lz4.level",
         Kind::Int { min: 1, max: 17 },
         "9",
-        "The level when the broker recompresses with lz4. As in Kafka, 9 selects the fast \
+        "The compression level used to recompress with lz4. As in Kafka, 9 selects the fast \
          compressor.",
     ),
     used(
@@ -38,6 +39,6 @@ pub(super) const KEYS: &[Key] = &[
             max: 22,
         },
         "3",
-        "The level when the broker recompresses with zstd.",
+        "The compression level used to recompress with zstd.",
     ),
 ];

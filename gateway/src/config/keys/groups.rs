@@ -13,45 +13,45 @@ pub(super) const KEYS: &[Key] = &[
         "group.initial.rebalance.delay.ms",
         GROUP_MILLIS,
         "3000",
-        "How long the first members of an empty group wait for others, again with each that comes, \
-         up to their rebalance timeout.",
+        "How long the first rebalance of an empty group waits for more members. New members extend \
+         the wait, up to the rebalance timeout.",
     ),
     used(
         "group.min.session.timeout.ms",
         GROUP_MILLIS,
         "6000",
-        "Shortest session timeout that a member may ask for.",
+        "The minimum session timeout that a group member can request.",
     ),
     used(
         "group.max.session.timeout.ms",
         GROUP_MILLIS,
         "1800000",
-        "Longest session timeout that a member may ask for.",
+        "The maximum session timeout that a group member can request.",
     ),
     used(
         "group.max.size",
         COUNT,
         "2147483647",
-        "Members of a group; more are refused.",
+        "The maximum number of members in a group. Further members are rejected.",
     ),
     used(
         "offset.metadata.max.bytes",
         COUNT,
         "4096",
-        "Longest metadata of a committed offset, in UTF-16 code units as Kafka counts them: never \
-         more than its bytes.",
+        "The maximum length of the metadata of a committed offset. As in Kafka, the length is \
+         counted in UTF-16 code units, which is never more than the length in bytes.",
     ),
     used(
         "offsets.retention.minutes",
         COUNT,
         "10080",
-        "How long offsets are kept when a group has no members, or does not consume the topic any \
-         more; of a group that never had members, since their commit.",
+        "How long committed offsets are kept once a group is empty or no longer subscribes to the \
+         topic. For a group that never had members, the time counts from the commit.",
     ),
     used(
         "offsets.retention.check.interval.ms",
         MILLIS,
         "600000",
-        "How often that is looked for.",
+        "Interval between checks for expired offsets.",
     ),
 ];

@@ -148,7 +148,7 @@ fn check_from(min: i64, name: &str, config_type: ConfigType, value: &str) -> Res
                 one.is_empty() || pair.is_some_and(|(a, b)| is_number(a) && is_number(b))
             };
             let valid = value == "*" || value.split(',').map(str::trim).all(is_replica);
-            (valid, "* or a list of PARTITION:BROKER".to_owned())
+            (valid, "* or a list of PARTITION:BROKER pairs".to_owned())
         }
         _ => return Ok(()),
     };

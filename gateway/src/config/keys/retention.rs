@@ -10,13 +10,14 @@ pub(super) const KEYS: &[Key] = &[
             max: 1 << 50,
         },
         "-1",
-        "With less free on the file system, Produce is refused with 56 KAFKA_STORAGE_ERROR, which \
-         clients retry, until there is more; deleting, offsets and transactions go on. -1 is a \
-         sixteenth of the file system, at most 256 MiB; 0 is none. It should hold a journal file: \
-         one that several partitions share gives space back by being copied. \
-         As much again, at most 16 MiB, \
-         is held in a file (`__cluster/room-kaas-<id>`), and given up when records or topics are \
-         to be deleted where others have filled the file system. Not a key of Kafka's.",
+        "The disk space to keep free. Below it, Produce fails with the retriable \
+         KAFKA_STORAGE_ERROR (56), while deletions, offset commits and transaction requests still \
+         work. -1 reserves 1/16 of the file system, up to 256 MiB; 0 reserves nothing. Reserve at \
+         least the size of one journal file, because reclaiming space in a file that several \
+         partitions share requires copying it. The broker also allocates a reserve file of the \
+         same size, up to 16 MiB (`__cluster/room-kaas-<id>`). If another process fills the disk, \
+         the broker releases that file so that it can still delete records and topics. Specific to \
+         Fencepost.",
     ),
     used(
         "log.retention.ms",
@@ -25,8 +26,8 @@ pub(super) const KEYS: &[Key] = &[
             max: i64::MAX,
         },
         "604800000",
-        "How long records are kept, by the largest timestamp of their segment; -1 is for ever. \
-         Without it `log.retention.minutes` counts, and without both `log.retention.hours`.",
+        "How long a segment is kept, measured from its largest timestamp; -1 means no limit. If \
+         not set, `log.retention.minutes` applies, and then `log.retention.hours`.",
     ),
     used(
         "log.retention.minutes",
@@ -35,7 +36,7 @@ pub(super) const KEYS: &[Key] = &[
             max: i32::MAX as i64,
         },
         "10080",
-        "The same in minutes.",
+        "The retention time in minutes. Applies if `log.retention.ms` is not set.",
     ),
     used(
         "log.retention.hours",
@@ -44,7 +45,8 @@ pub(super) const KEYS: &[Key] = &[
             max: i32::MAX as i64,
         },
         "168",
-        "The same in hours.",
+        "The retention time in hours. Applies if neither `log.retention.ms` nor \
+         `log.retention.minutes` is set.",
     ),
     used(
         "log.retention.bytes",
@@ -53,14 +55,14 @@ pub(super) const KEYS: &[Key] = &[
             max: i64::MAX,
         },
         "-1",
-        "Bytes of a partition, as the store keeps them, beyond which its oldest segments go; -1 is \
-         no limit.",
+        "The stored size of a partition above which its oldest segments are deleted; -1 means no \
+         limit.",
     ),
     used(
         "log.retention.check.interval.ms",
         MILLIS,
         "300000",
-        "How often that is looked for.",
+        "Interval between retention checks.",
     ),
     used(
         "log.initial.task.delay.ms",
@@ -69,7 +71,7 @@ pub(super) const KEYS: &[Key] = &[
             max: i64::MAX,
         },
         "30000",
-        "How long after the start it is looked for first.",
+        "Delay between startup and the first retention check.",
     ),
     used(
         "log.segment.bytes",
@@ -78,14 +80,20 @@ pub(super) const KEYS: &[Key] = &[
             max: i32::MAX as i64,
         },
         "1073741824",
-        "Bytes of a segment, which is what goes as a whole. Journal files have \
-         `journal.segment.bytes`.",
+        "The maximum size of a segment, the range of records that retention deletes as a unit. \
+         Segments are not files; `journal.segment.bytes` sets the file size.",
     ),
     used(
         "log.roll.ms",
         MILLIS,
         "604800000",
-        "How far the timestamps of a segment reach. Without it `log.roll.hours` counts.",
+        "The maximum time span of a segment, measured by record timestamps. If not set, \
+         `log.roll.hours` applies.",
     ),
-    used("log.roll.hours", COUNT, "168", "The same in hours."),
+    used(
+        "log.roll.hours",
+        COUNT,
+        "168",
+        "The maximum time span of a segment in hours. Applies if `log.roll.ms` is not set.",
+    ),
 ];

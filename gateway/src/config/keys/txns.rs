@@ -8,60 +8,61 @@ pub(super) const KEYS: &[Key] = &[
         "transaction.version",
         Kind::Choice(&["0", "1", "2"]),
         "2",
-        "Level of the feature of this name that a new cluster begins with; UpdateFeatures changes \
-         it afterwards. From 2 on clients begin every transaction at another epoch (KIP-890). \
-         Kafka takes it when storage is formatted.",
+        "The initial level of the `transaction.version` feature in a new cluster; use \
+         UpdateFeatures to change it later. At level 2, each transaction uses a new producer epoch \
+         (KIP-890). In Kafka, this level is set when storage is formatted.",
     ),
     used(
         "transaction.state.log.num.partitions",
         Kind::Int { min: 50, max: 50 },
         "50",
-        "Slots of transactional ids; a volume has 50.",
+        "The number of slots that transactional IDs are hashed into. Slots correspond to the \
+         partitions of Kafka's `__transaction_state` topic. Always 50.",
     ),
     used(
         "transaction.max.timeout.ms",
         COUNT,
         "900000",
-        "Longest timeout that a transactional id may ask for.",
+        "The maximum transaction timeout that a producer can request.",
     ),
     used(
         "transactional.id.expiration.ms",
         COUNT,
         "604800000",
-        "A transactional id that nobody used for so long, and that has nothing open, is forgotten.",
+        "How long an unused transactional ID with no open transaction is kept.",
     ),
     used(
         "transaction.remove.expired.transaction.cleanup.interval.ms",
         COUNT,
         "3600000",
-        "How often that is looked for.",
+        "Interval between checks for expired transactional IDs.",
     ),
     used(
         "transaction.abort.timed.out.transaction.cleanup.interval.ms",
         COUNT,
         "10000",
-        "How often transactions are looked for that are open for longer than their timeout; they \
-         are aborted.",
+        "Interval between checks that abort timed-out transactions.",
     ),
     used(
         "transaction.partition.verification.enable",
         Kind::Bool,
         "true",
-        "The first batch of a transaction on a partition is appended only if its coordinator knows \
-         the partition (Produce up to v11; later versions add it, always).",
+        "Whether the broker verifies with the coordinator that a partition was added to a \
+         transaction before it appends the transaction's first batch there. Applies to Produce v11 \
+         and earlier; later versions always add the partition implicitly.",
     ),
     used(
         "transaction.reconcile.interval.ms",
         MILLIS,
         "10000",
-        "How often decided transactions are looked for whose markers are not all written; they are \
-         finished. (A key of this broker.)",
+        "Interval between checks that write the missing markers of transactions in PrepareCommit \
+         or PrepareAbort. Specific to Fencepost.",
     ),
     used(
         "transaction.poll.interval.ms",
         MILLIS,
         "2000",
-        "How often the markers and fences that other brokers left on the volume are looked for. (A \
-         key of this broker.)",
+        "Interval between checks of the data directory for transaction markers queued by other \
+         brokers and for producer epochs that they have fenced. Specific to Fencepost.",
     ),
 ];

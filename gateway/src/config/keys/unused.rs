@@ -1,17 +1,17 @@
 //! Keys that are accepted and have no effect.
 
-use super::super::ignored::{NO_CLASSES, NO_THREADS, PLAINTEXT};
+use super::super::ignored::{NO_CLASSES, NO_REPLICATION, NO_THREADS, PLAINTEXT};
 use super::{Key, ignored};
 
 pub(super) const KEYS: &[Key] = &[
     ignored(
         "default.replication.factor",
-        "the store replicates or does not; topics report one replica per live broker, or \
+        "Fencepost leaves replication to the store; topics report one replica per live broker, or \
          `virtual.replicas`",
     ),
     ignored(
         "min.insync.replicas",
-        "an acknowledgement already means what `flush.policy` says",
+        "`flush.policy` alone determines when a write is acknowledged",
     ),
     ignored(
         "inter.broker.listener.name",
@@ -24,37 +24,40 @@ pub(super) const KEYS: &[Key] = &[
     ignored("process.roles", "every broker can be the controller"),
     ignored(
         "authorizer.class.name",
-        "there are no access rules: every client may do everything",
+        "ACLs are not supported; every client has full access",
     ),
     ignored(
         "queued.max.requests",
-        "`queued.max.request.bytes` bounds what waits",
+        "queued requests are limited by `queued.max.request.bytes`",
     ),
     ignored(
         "add.partitions.to.txn.retry.backoff.ms",
-        "a Produce waits for its coordinator, which is not asked again",
+        "a Produce request waits for the transaction coordinator instead of retrying",
     ),
     ignored(
         "add.partitions.to.txn.retry.backoff.max.ms",
-        "a Produce waits for its coordinator, which is not asked again",
+        "a Produce request waits for the transaction coordinator instead of retrying",
     ),
     ignored("background.threads", NO_THREADS),
     ignored(
         "controlled.shutdown.enable",
-        "there are no leaders to move elsewhere before a stop",
+        "there are no other replicas to move leadership to at shutdown",
     ),
-    ignored("cordoned.log.dirs", "there is one directory"),
-    ignored("broker.rack", "there are no replicas to place"),
-    ignored("reserved.broker.max.id", "node ids are always given"),
-    ignored("broker.id.generation.enable", "node ids are always given"),
+    ignored("cordoned.log.dirs", "only one data directory is used"),
+    ignored("broker.rack", NO_REPLICATION),
     ignored(
-        "unclean.leader.election.enable",
-        "there is no replica that could lag",
+        "reserved.broker.max.id",
+        "broker IDs are never generated automatically",
     ),
+    ignored(
+        "broker.id.generation.enable",
+        "broker IDs are never generated automatically",
+    ),
+    ignored("unclean.leader.election.enable", NO_REPLICATION),
     ignored("metric.reporters", "metrics are served on the admin port"),
     ignored(
         "request.timeout.ms",
-        "there are no requests between brokers",
+        "brokers do not send requests to each other",
     ),
     ignored("create.topic.policy.class.name", NO_CLASSES),
     ignored("alter.config.policy.class.name", NO_CLASSES),
@@ -63,14 +66,14 @@ pub(super) const KEYS: &[Key] = &[
     ignored("connections.max.reauth.ms", PLAINTEXT),
     ignored(
         "max.connection.creation.rate",
-        "connections are limited by number only",
+        "only the number of connections is limited, not their rate",
     ),
     ignored(
         "max.connections.per.ip.overrides",
-        "one limit holds for every address",
+        "`max.connections.per.ip` applies to every address",
     ),
     ignored(
         "max.request.partition.size.limit",
-        "requests are limited by bytes",
+        "requests are limited by size in bytes instead",
     ),
 ];

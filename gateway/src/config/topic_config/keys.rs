@@ -98,85 +98,89 @@ macro_rules! keys {
 
 keys! {
     "cleanup.policy" List "delete" Some("log.cleanup.policy"), Use::Rules(served::cleanup_policy),
-        "How old records go: delete, by age and size; compact, for a newer one of their key; \
-         both; or, if it is empty, not at all.";
+        "How old records are removed. delete removes old segments by age and size; compact keeps \
+         the latest record for each key. Both can be listed; an empty value disables cleanup.";
     "compression.gzip.level" Int "-1" Some("compression.gzip.level"),
         Use::Rules(|_, value| served::as_of_broker("compression.gzip.level", value)),
-        "The level when the broker recompresses with gzip.";
+        "The compression level used to recompress with gzip.";
     "compression.lz4.level" Int "9" Some("compression.lz4.level"),
         Use::Rules(|_, value| served::as_of_broker("compression.lz4.level", value)),
-        "The level when the broker recompresses with lz4.";
+        "The compression level used to recompress with lz4.";
     "compression.type" String "producer" Some("compression.type"),
         Use::Rules(|_, value| served::as_of_broker("compression.type", value)),
-        "The codec of stored batches; others are recompressed. producer keeps them as sent.";
+        "The compression codec of stored batches. Batches that use another codec are recompressed. \
+         The value producer stores batches as they were sent.";
     "compression.zstd.level" Int "3" Some("compression.zstd.level"),
         Use::Rules(|_, value| served::as_of_broker("compression.zstd.level", value)),
-        "The level when the broker recompresses with zstd.";
+        "The compression level used to recompress with zstd.";
     "delete.retention.ms" Long "86400000" Some("log.cleaner.delete.retention.ms"),
         Use::Rules(served::delete_retention_ms),
-        "How long compaction keeps a tombstone once it is the only record of its key.";
+        "How long a tombstone is kept after compaction has removed the older records for its key.";
     "file.delete.delay.ms" Long "60000" Some("log.segment.delete.delay.ms"), NO_EFFECT,
-        "How long a file that is not needed any more stays.";
+        "Delay before an obsolete file is deleted.";
     "flush.messages" Long "9223372036854775807" Some("log.flush.interval.messages"), NO_EFFECT,
-        "Records between two forced flushes; here flush.policy decides.";
+        "The number of records between forced flushes. Fencepost uses flush.policy instead.";
     "flush.ms" Long "9223372036854775807" None, NO_EFFECT,
-        "Time between two forced flushes; here flush.policy decides.";
+        "Interval between forced flushes. Fencepost uses flush.policy instead.";
     "follower.replication.throttled.replicas" List "" None, NO_EFFECT,
-        "Followers whose copying is slowed down.";
+        "The replicas whose replication is throttled on the follower side.";
     "index.interval.bytes" Int "4096" Some("log.index.interval.bytes"), NO_EFFECT,
-        "Bytes of records between two entries of the offset index.";
+        "The number of bytes of records between offset index entries.";
     "leader.replication.throttled.replicas" List "" None, NO_EFFECT,
-        "Leaders whose copying is slowed down.";
+        "The replicas whose replication is throttled on the leader side.";
     "local.retention.bytes" Long "-2" Some("log.local.retention.bytes"), NO_EFFECT,
-        "Size kept here when older records lie in tiered storage.";
+        "The maximum size of the local log when tiered storage is enabled.";
     "local.retention.ms" Long "-2" Some("log.local.retention.ms"), NO_EFFECT,
-        "Time kept here when older records lie in tiered storage.";
+        "How long records stay in the local log when tiered storage is enabled.";
     "max.compaction.lag.ms" Long "9223372036854775807" Some("log.cleaner.max.compaction.lag.ms"),
         Use::Rules(served::max_compaction_lag_ms),
-        "After so long a record is compacted, however little is new.";
+        "The age at which an uncompacted record triggers compaction, regardless of \
+         min.cleanable.dirty.ratio.";
     "max.message.bytes" Int "1048588" Some("message.max.bytes"),
         Use::Rules(served::max_message_bytes),
-        "Largest batch in bytes, as sent, header included.";
+        "The maximum size of a record batch as the producer sends it, including the batch header.";
     "message.timestamp.after.max.ms" Long "3600000" Some("log.message.timestamp.after.max.ms"),
         Use::Rules(served::timestamp_after),
-        "How far a timestamp may lie in the future.";
+        "How much later than the broker's time a producer's timestamp can be.";
     "message.timestamp.before.max.ms" Long "9223372036854775807"
         Some("log.message.timestamp.before.max.ms"),
         Use::Rules(served::timestamp_before),
-        "How far a timestamp may lie in the past.";
+        "How much earlier than the broker's time a producer's timestamp can be.";
     "message.timestamp.type" String "CreateTime" Some("log.message.timestamp.type"),
         Use::Rules(served::timestamp_type),
-        "Whose clock stamps records: CreateTime or LogAppendTime.";
+        "Whether record timestamps are set by the producer (CreateTime) or by the broker \
+         (LogAppendTime).";
     "min.cleanable.dirty.ratio" Double "0.5" Some("log.cleaner.min.cleanable.ratio"),
         Use::Rules(served::min_dirty_ratio),
-        "How much of a log must be new before compaction begins.";
+        "The fraction of a partition that must be uncompacted before compaction starts.";
     "min.compaction.lag.ms" Long "0" Some("log.cleaner.min.compaction.lag.ms"),
         Use::Rules(served::min_compaction_lag_ms),
-        "How long compaction leaves a record alone.";
+        "The minimum time that a record stays uncompacted.";
     "min.insync.replicas" Int "1" Some("min.insync.replicas"), NO_EFFECT,
-        "Replicas that must have a batch before acks=all is answered.";
+        "The minimum number of in-sync replicas for a write with acks=all to succeed.";
     "preallocate" Boolean "false" Some("log.preallocate"), NO_EFFECT,
-        "Whether files get their size when they are made.";
+        "Whether segment files are preallocated when they are created.";
     "remote.log.copy.disable" Boolean "false" None, NO_EFFECT,
-        "Whether nothing more is copied to tiered storage.";
+        "Whether copying to tiered storage is disabled.";
     "remote.log.delete.on.disable" Boolean "false" None, NO_EFFECT,
-        "Whether records in tiered storage go when it is switched off.";
+        "Whether records in tiered storage are deleted when tiered storage is disabled.";
     "remote.storage.enable" Boolean "false" None, NO_EFFECT,
-        "Whether older records move to tiered storage.";
+        "Whether tiered storage is enabled for the topic.";
     "retention.bytes" Long "-1" Some("log.retention.bytes"), Use::Rules(served::retention_bytes),
-        "Size of a partition beyond which its oldest records go; -1 is no limit.";
+        "The size of a partition above which its oldest segments are deleted; -1 means no limit.";
     "retention.ms" Long "604800000" Some("log.retention.ms"), Use::Rules(served::retention_ms),
-        "Age beyond which records go, by their timestamps; -1 is no limit.";
+        "How long a segment is kept, measured from its largest timestamp; -1 means no limit.";
     "segment.bytes" Int "1073741824" Some("log.segment.bytes"), Use::Rules(served::segment_bytes),
-        "Size of a segment, which goes as a whole; journal.segment.bytes sizes the files.";
+        "The maximum size of a segment, the range of records that retention deletes as a unit. \
+         Segments are not files; journal.segment.bytes sets the file size.";
     "segment.index.bytes" Int "10485760" Some("log.index.size.max.bytes"), NO_EFFECT,
-        "Size of an index file.";
+        "The maximum size of an offset index file.";
     "segment.jitter.ms" Long "0" None, NO_EFFECT,
-        "Random part of the time after which a file is closed.";
+        "The maximum random jitter subtracted from the segment roll time.";
     "segment.ms" Long "604800000" Some("log.roll.ms"), Use::Rules(served::segment_ms),
-        "How far the timestamps of a segment reach.";
+        "The maximum time span of a segment, measured by record timestamps.";
     "unclean.leader.election.enable" Boolean "false" Some("unclean.leader.election.enable"),
-        NO_EFFECT, "Whether a replica that lacks records may lead.";
+        NO_EFFECT, "Whether an out-of-sync replica can be elected leader.";
 }
 
 /// The row of a name.
@@ -191,7 +195,7 @@ pub(crate) const INTERNAL: TopicKey = TopicKey {
     config_type: ConfigType::Int,
     default: "",
     broker: None,
-    doc: "Segment size for Kafka's own tests.",
+    doc: "The segment size used by Kafka's internal tests.",
     usage: NO_EFFECT,
 };
 

@@ -73,15 +73,15 @@ pub fn applied_to_broker(started: &TopicRules, configs: &BTreeMap<String, String
             return check_other_of_broker(name, value.trim()).map(|()| None);
         };
         if value.len() > DYNAMIC_LEN_MAX {
-            let why = format!("{name} has more than {DYNAMIC_LEN_MAX} bytes");
+            let why = format!("The value of {name} must be at most {DYNAMIC_LEN_MAX} bytes long");
             return Err(why);
         }
         // A topic may keep its records for no time at all, a broker not.
         let nothing = name == "log.retention.ms" && keys::same(key.config_type, value, "0");
         match config::check_value(name, value.trim()) {
-            Ok(()) if nothing => Err(invalid(name, value, "allowed is -1, or at least 1")),
+            Ok(()) if nothing => Err(invalid(name, value, "must be -1 (no limit) or at least 1")),
             Ok(()) => Ok(Some(key)),
-            Err(allowed) => Err(invalid(name, value, &format!("allowed is {allowed}"))),
+            Err(allowed) => Err(invalid(name, value, &format!("must be {allowed}"))),
         }
     };
     let lags = [

@@ -49,7 +49,7 @@ pub(super) fn segment_ms(rules: &mut TopicRules, value: &str) -> Result<(), Stri
 
 pub(super) fn cleanup_policy(rules: &mut TopicRules, value: &str) -> Result<(), String> {
     (rules.compact, rules.delete) =
-        policies(value).ok_or("must be compact, delete, both, or none")?;
+        policies(value).ok_or("must be compact, delete, both, or empty")?;
     Ok(())
 }
 
@@ -104,7 +104,7 @@ pub fn millionths(value: &str) -> Option<u32> {
 }
 
 fn number(value: &str, min: i64, max: i64) -> Result<i64, String> {
-    let allowed = || format!("must be a whole number from {min} to {max}");
+    let allowed = || format!("must be an integer from {min} to {max}");
     let number: i64 = value.trim().parse().map_err(|_| allowed())?;
     if (min..=max).contains(&number) {
         Ok(number)

@@ -221,7 +221,8 @@ fn a_broker_takes_the_keys_that_topics_have_and_the_values_that_it_starts_with()
         assert_eq!(applied.rules, TopicRules::default(), "{name}");
         let long = " ".repeat(101);
         let applied = applied_to_broker(&TopicRules::default(), &configs(&[(name, &long)]));
-        assert_eq!(applied.refused, [format!("{name} has more than 100 bytes")]);
+        let expected = format!("The value of {name} must be at most 100 bytes long");
+        assert_eq!(applied.refused, [expected]);
     }
 }
 
