@@ -16,23 +16,22 @@ mod ids;
 mod machine;
 mod nullserver;
 mod partitions;
-mod parts;
 mod rdkafka;
 mod results;
 mod rows;
 mod stall;
 mod start;
 mod subject;
+mod summary;
 mod transactions;
+mod warm_up;
 
-use std::fs::{File, create_dir_all};
-use std::io::Write as _;
+use std::fs::create_dir_all;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use clap::{Parser, Subcommand, ValueEnum as _};
 
-use self::parts::Part;
 use self::results::Results;
 use self::rows::Session;
 use self::subject::{Running, Subject};
@@ -72,8 +71,11 @@ pub struct Args {
     /// Where the brokers keep their data; must be on the disk that is meant.
     #[arg(long)]
     pub dir: Option<PathBuf>,
-    /// Also write the rows that were measured into docs/performance.md; others stay as they are.
-    #[arg(long)]
+    /// Measure the summary table instead of rows.
+    #[arg(long, conflicts_with = "rows")]
+    pub summary: bool,
+    /// Also write the summary table into docs/performance.md.
+    #[arg(long, requires = "summary")]
     pub write: bool,
     /// Row 12: also start with cold caches (drops the page cache of the whole machine, as row 7
     /// does in any case).
@@ -123,34 +125,41 @@ fn benchmark(args: &Args) -> Result<String> {
     }
     let runs = if args.quick { 1 } else { args.runs };
     let mut results = Results::default();
-    let ours = args.subjects.contains(&Subject::Fencepost);
-    if args.rows.contains(&8) {
-        disk::measure(&dir, runs, args.quick, &mut results)?;
+    if args.summary {
+        summary::measure(args, &dir, runs, &mut results)?;
+    } else {
+        measure_rows(args, &dir, runs, &mut results)?;
     }
-    if args.rows.contains(&1) {
-        nullserver::ceilings(args.quick, &mut results)?;
-    }
-    for run in 0..runs {
-        disk::beside(&dir, &args.rows, args.quick, &mut results)?;
-        for &subject in &args.subjects {
-            progress(&format!("run {} of {runs}: {}", run + 1, subject.label()));
-            session(args, subject, &dir, &mut results)?;
-        }
-        if args.rows.contains(&6) && ours {
-            stall::measure(&dir, args.quick, &mut results)?;
-        }
-    }
-    let body = format!(
+    let report = format!(
         "{}\n{}\n{}",
         machine::describe(&dir)?,
         results.table(&args.subjects),
         command_line(args, runs)
     );
-    let part = Part::new(&args.rows, body)?;
     if args.write {
-        write_into_docs(&part)?;
+        summary::write_into_docs(&report)?;
     }
-    Ok(part.render())
+    Ok(report)
+}
+
+fn measure_rows(args: &Args, dir: &Path, runs: usize, results: &mut Results) -> Result<()> {
+    if args.rows.contains(&8) {
+        disk::measure(dir, runs, args.quick, results)?;
+    }
+    if args.rows.contains(&1) {
+        nullserver::ceilings(args.quick, results)?;
+    }
+    for run in 0..runs {
+        disk::beside(dir, &args.rows, args.quick, results)?;
+        for &subject in &args.subjects {
+            progress(&format!("run {} of {runs}: {}", run + 1, subject.label()));
+            session(args, subject, dir, results)?;
+        }
+        if args.rows.contains(&6) && args.subjects.contains(&Subject::Fencepost) {
+            stall::measure(dir, args.quick, results)?;
+        }
+    }
+    Ok(())
 }
 
 /// Every row that was asked for, once; each group of rows has brokers of its own, which end before
@@ -191,21 +200,17 @@ fn command_line(args: &Args, runs: usize) -> String {
         .collect();
     let quick = if args.quick { " --quick" } else { "" };
     let cold = if args.cold { " --cold" } else { "" };
+    let what = if args.summary {
+        "--summary".to_owned()
+    } else {
+        format!("--rows {}", rows.join(","))
+    };
     format!(
-        "Command: `cargo run --release -p tests --bin bench -- --rows {} --subjects {} --runs \
-         {runs}{quick}{cold}`. Cells are medians over {runs} alternating sessions, with least and \
-         most in brackets.\n",
-        rows.join(","),
+        "Command: `cargo run --release -p tests --bin bench -- {what} --subjects {} --runs \
+         {runs}{quick}{cold}`.\nCells are medians of {runs} alternating runs, with the range in \
+         brackets.\n",
         subjects.join(",")
     )
-}
-
-fn write_into_docs(part: &Part) -> Result<()> {
-    let path = repository().join("docs/performance.md");
-    let page = std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
-    let page = parts::add_to_page(&page, part)?;
-    File::create(&path)?.write_all(page.as_bytes())?;
-    Ok(())
 }
 
 /// Says on standard error what is going on.

@@ -15,6 +15,9 @@ pub(super) struct Case {
     pub(super) unit: &'static str,
 }
 
+/// The row of the summary table's cases, which are not numbered.
+pub(super) const NO_ROW: u8 = 0;
+
 /// Megabytes (10^6) per second.
 pub(super) const MB_PER_SECOND: &str = "MB/s ↑";
 /// Processor seconds of the broker per 10^9 bytes of batches or messages.
@@ -89,7 +92,8 @@ impl Results {
         let first = subjects.first().copied();
         let peers: Vec<Subject> = subjects.iter().copied().filter(|s| s.is_kafka()).collect();
         let ours = first.filter(|subject| !subject.is_kafka());
-        let mut head = "| row | case | unit |".to_owned();
+        let is_numbered = self.lines.iter().any(|line| line.case.row != NO_ROW);
+        let mut head = if is_numbered { "| row " } else { "" }.to_owned() + "| case | unit |";
         for subject in subjects {
             append(
                 &mut head,
@@ -121,7 +125,10 @@ impl Results {
 impl Line {
     fn render(&self, subjects: &[Subject], ours: Option<Subject>, peers: &[Subject]) -> String {
         let Case { row, what, unit } = &self.case;
-        let mut text = format!("| {row} | {what} | {unit} |");
+        let mut text = match *row {
+            NO_ROW => format!("| {what} | {unit} |"),
+            _ => format!("| {row} | {what} | {unit} |"),
+        };
         if !self.alone.is_empty() {
             let blanks =
                 " |".repeat(subjects.len() - 1 + if ours.is_some() { peers.len() } else { 0 });
@@ -153,11 +160,8 @@ impl Line {
 
 /// A long benchmark shows its figures as they come; only the table at its end counts.
 fn announce(who: &str, case: &Case, value: f64) {
-    let Case { row, what, unit } = case;
-    progress(&format!(
-        "row {row}, {who}: {what}: {} {unit}",
-        digits(value)
-    ));
+    let Case { what, unit, .. } = case;
+    progress(&format!("{who}: {what}: {} {unit}", digits(value)));
 }
 
 fn append(text: &mut String, more: std::fmt::Arguments<'_>) {
@@ -222,7 +226,7 @@ mod tests {
         assert_eq!(
             lines,
             [
-                "| row | case | unit | Fencepost (fdatasync per group) | Kafka (page cache) \
+                "| row | case | unit | Fencepost (fsync) | Kafka (no fsync) \
                  | Fencepost ÷ Kafka |",
                 "|---|---|---|---|---|---|",
                 "| 1 | client alone | MB/s ↑ | 12.3 | | |",

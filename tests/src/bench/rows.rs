@@ -13,6 +13,7 @@ use super::client::{Client, loadgen, loadgen_command, read_report};
 use super::rdkafka;
 use super::results::{CPU_PER_GB, Case, MB_PER_SECOND, MIB, MS, Results};
 use super::subject::Running;
+use super::warm_up::warm_up;
 use super::{Args, progress};
 
 /// Message length, partitions and messages of the librdkafka rows.
@@ -34,10 +35,6 @@ const LIMIT_CASES: [(usize, i32, usize); 8] = [
     (1024 * 1024, 16, 16),
     (1024 * 1024, 256, 16),
 ];
-
-/// Rounds of warm-up for Apache Kafka, of 15 s each. Its rate rises for about 100 s on two cores.
-const WARM_ROUNDS_MIN: u32 = 7;
-const WARM_ROUNDS_MAX: u32 = 20;
 
 /// How much smaller everything is with `--quick`.
 const QUICK_SHARE: u64 = 20;
@@ -128,11 +125,7 @@ impl<'a> Session<'a> {
     }
 
     fn seconds(&self) -> &'static str {
-        if self.quick {
-            "--seconds 0.5 --warmup-seconds 0.2"
-        } else {
-            "--seconds 4 --warmup-seconds 1"
-        }
+        seconds(self.quick)
     }
 
     fn add(&mut self, row: u8, what: &str, unit: &'static str, value: f64) {
@@ -162,44 +155,24 @@ impl<'a> Session<'a> {
             rdkafka::consume(&self.broker.address(), "warm", 16, count)?;
             self.client.delete_topic("warm")?;
         }
-        let mut best = 0.0;
-        for round in 1..=WARM_ROUNDS_MAX {
+        warm_up(!self.quick && self.broker.subject.is_kafka(), |round| {
             let mut rate = 0.0;
             for codec in ["none", "lz4", "zstd"] {
-                rate += self
-                    .produce_at_limit(&format!("warm-{round}-{codec}"), codec, 64 << 10)?
-                    .0;
+                let topic = format!("warm-{round}-{codec}");
+                rate += self.produce_at_limit(&topic, codec, 64 << 10)?.0 / 3.0;
             }
-            progress(&format!("warm-up round {round}: {:.0} MB/s", rate / 3.0));
-            let is_warm = round >= WARM_ROUNDS_MIN && rate < best * 1.02;
-            if is_warm || self.quick || !self.broker.subject.is_kafka() {
-                break;
-            }
-            best = rate.max(best);
-        }
-        Ok(())
+            Ok(rate)
+        })
     }
 
-    /// Produces to a new topic and deletes it. Returns MB/s and CPU seconds per GB, both of
-    /// uncompressed values.
     fn produce_at_limit(&mut self, topic: &str, codec: &str, batch: usize) -> Result<(f64, f64)> {
-        self.client.create_topic(topic, 16)?;
-        let compression = match codec {
-            "none" => String::new(),
-            codec => format!("--compression {codec}"),
-        };
-        let before = self.broker.process().cpu_seconds()?;
-        let report = self.load(&format!(
-            "produce --topic {topic} --partitions 16 --connections 16 --record-bytes 1024 \
-             --batch-bytes {batch} {} {compression}",
-            self.seconds()
-        ))?;
-        let cpu = self.broker.process().cpu_seconds()? - before;
-        self.client.expect_records(topic, 16, report.all_records)?;
-        self.client.delete_topic(topic)?;
-        let ratio = report.records as f64 * 1024.0 / report.bytes as f64;
-        let gigabytes = report.all_records as f64 * 1024.0 / 1e9;
-        Ok((report.mb_per_second * ratio, cpu / gigabytes))
+        produce_at_limit(
+            &mut self.broker,
+            &self.client,
+            topic,
+            (codec, batch),
+            self.quick,
+        )
     }
 
     /// Row 18: batches that the broker decompresses to validate them.
@@ -300,21 +273,11 @@ impl<'a> Session<'a> {
 
     /// Row 6: fetch as fast as the broker gives.
     fn fetch_limit(&mut self) -> Result<()> {
-        let bytes = self.share(2_000_000_000);
-        let shape = "--topic fetched --partitions 16";
-        self.load(&format!("produce {shape} --connections 4 --bytes {bytes}"))?;
-        let before = self.broker.process().cpu_seconds()?;
-        let report = self.load(&format!(
-            "fetch {shape} --connections 4 --repeat {}",
-            self.seconds()
-        ))?;
-        let cpu = self.broker.process().cpu_seconds()? - before;
+        let (rate, cpu) = fetch_at_limit(&mut self.broker, &self.client, "fetched", self.quick)?;
         let what = "fetch at the limit, warm, 16 partitions, 4 connections";
-        self.add(6, what, MB_PER_SECOND, report.mb_per_second);
-        let share = report.all_records as f64 / report.records as f64;
-        let per_gb = cpu / (report.bytes as f64 * share / 1e9);
-        self.add(6, &format!("broker CPU, {what}"), CPU_PER_GB, per_gb);
-        self.client.delete_topic("fetched")
+        self.add(6, what, MB_PER_SECOND, rate);
+        self.add(6, &format!("broker CPU, {what}"), CPU_PER_GB, cpu);
+        Ok(())
     }
 
     /// Row 6: what a writer loses to readers at the tail.
@@ -349,6 +312,68 @@ impl<'a> Session<'a> {
         );
         self.client.delete_topic("tail")
     }
+}
+
+fn seconds(quick: bool) -> &'static str {
+    if quick {
+        "--seconds 0.5 --warmup-seconds 0.2"
+    } else {
+        "--seconds 4 --warmup-seconds 1"
+    }
+}
+
+/// Produces to a new topic and deletes it. Returns MB/s and CPU seconds per GB, both of
+/// uncompressed values.
+pub(super) fn produce_at_limit(
+    broker: &mut Running,
+    client: &Client,
+    topic: &str,
+    (codec, batch): (&str, usize),
+    quick: bool,
+) -> Result<(f64, f64)> {
+    client.create_topic(topic, 16)?;
+    let compression = match codec {
+        "none" => String::new(),
+        codec => format!("--compression {codec}"),
+    };
+    let command = format!(
+        "produce --topic {topic} --partitions 16 --connections 16 --record-bytes 1024 \
+         --batch-bytes {batch} {} {compression}",
+        seconds(quick)
+    );
+    let before = broker.process().cpu_seconds()?;
+    let report = loadgen(&broker.address(), &command)?;
+    let cpu = broker.process().cpu_seconds()? - before;
+    client.expect_records(topic, 16, report.all_records)?;
+    client.delete_topic(topic)?;
+    let ratio = report.records as f64 * 1024.0 / report.bytes as f64;
+    let gigabytes = report.all_records as f64 * 1024.0 / 1e9;
+    Ok((report.mb_per_second * ratio, cpu / gigabytes))
+}
+
+/// Fills a new topic, fetches it repeatedly and deletes it. Returns MB/s and CPU seconds per GB.
+pub(super) fn fetch_at_limit(
+    broker: &mut Running,
+    client: &Client,
+    topic: &str,
+    quick: bool,
+) -> Result<(f64, f64)> {
+    let bytes = 1_000_000_000 / if quick { QUICK_SHARE } else { 1 };
+    let shape = format!("--topic {topic} --partitions 16 --connections 4");
+    let address = broker.address();
+    loadgen(&address, &format!("produce {shape} --bytes {bytes}"))?;
+    let before = broker.process().cpu_seconds()?;
+    let report = loadgen(
+        &address,
+        &format!("fetch {shape} --repeat {}", seconds(quick)),
+    )?;
+    let cpu = broker.process().cpu_seconds()? - before;
+    client.delete_topic(topic)?;
+    let share = report.all_records as f64 / report.records as f64;
+    Ok((
+        report.mb_per_second,
+        cpu / (report.bytes as f64 * share / 1e9),
+    ))
 }
 
 /// Bytes of a MiB.

@@ -37,8 +37,8 @@ impl Subject {
     /// What an acknowledgement means.
     pub fn durability(self) -> &'static str {
         match self {
-            Self::Fencepost => "fdatasync per group",
-            Self::FencepostOs | Self::Kafka => "page cache",
+            Self::Fencepost => "fsync",
+            Self::FencepostOs | Self::Kafka => "no fsync",
             Self::KafkaFsync => "fsync per append",
         }
     }

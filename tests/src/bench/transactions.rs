@@ -15,6 +15,7 @@ use super::client::{Client, loadgen_after};
 use super::driver::{Driver, Library, Outcome, Place, Shape};
 use super::results::{Case, MS, PER_SECOND, Results, SYNCS, US};
 use super::subject::{Running, Subject};
+use super::warm_up::warm_up;
 use super::{Args, progress};
 
 /// Producers and records of a transaction, by every library.
@@ -29,7 +30,7 @@ const LARGE: u32 = 1_000;
 const SPREAD: [u32; 3] = [1, 10, 100];
 const SPREAD_RECORDS: u32 = 100;
 /// Topic whose offsets are committed, and its partitions.
-const INPUT: (&str, i32) = ("input", 16);
+pub(super) const INPUT: (&str, i32) = ("input", 16);
 /// Transactional ids of the generator.
 const GENERATED: u32 = 256;
 /// Its connections: few that many ids share, and one for each id, as clients have them.
@@ -89,10 +90,91 @@ struct Session<'a> {
     cases: u32,
 }
 
-/// What the broker spent so far.
+/// The broker's CPU seconds and fsyncs so far.
 struct Spent {
     cpu: f64,
     syncs: Option<u64>,
+}
+
+/// The broker's CPU time and fsyncs per transaction.
+pub(super) struct Cost {
+    pub(super) cpu_us: f64,
+    syncs: Option<f64>,
+}
+
+impl Spent {
+    fn by(broker: &mut Running) -> Result<Self> {
+        Ok(Self {
+            cpu: broker.process().cpu_seconds()?,
+            syncs: broker.syncs()?,
+        })
+    }
+
+    /// The cost of the `count` transactions since `self`.
+    fn cost(&self, broker: &mut Running, count: u64) -> Result<Cost> {
+        let after = Self::by(broker)?;
+        let syncs = after.syncs.zip(self.syncs);
+        Ok(Cost {
+            cpu_us: (after.cpu - self.cpu) * 1e6 / count as f64,
+            syncs: syncs.map(|(after, before)| (after - before) as f64 / count as f64),
+        })
+    }
+}
+
+/// The result of one case.
+pub(super) struct Run {
+    pub(super) outcome: Outcome,
+    /// Transactions per second.
+    pub(super) rate: f64,
+    pub(super) cost: Cost,
+}
+
+/// The names and duration of a broker's `number`th case.
+pub(super) fn place(number: u32, quick: bool) -> Place {
+    let (warmup, time) = if quick { (200, 1_000) } else { (1_000, 3_000) };
+    Place {
+        name: format!("bench-{number}"),
+        topic: format!("transactions-{number}"),
+        input: INPUT.0.to_owned(),
+        warmup: Duration::from_millis(warmup),
+        time: Duration::from_millis(time),
+    }
+}
+
+/// Runs a case on a new topic, checks its records, markers and offsets, and deletes the topic.
+pub(super) fn run(
+    broker: &mut Running,
+    client: &Client,
+    driver: &mut Driver,
+    shape: &Shape,
+    place: &Place,
+) -> Result<Run> {
+    let partitions = i32::try_from(shape.partitions)?;
+    client.create_topic(&place.topic, partitions)?;
+    driver.prepare(shape, place)?;
+    let before = Spent::by(broker)?;
+    let outcome = driver.run(place)?;
+    let cost = before.cost(broker, outcome.all)?;
+    let all = outcome.all + u64::from(shape.producers);
+    let markers = if shape.transactional {
+        shape.touched
+    } else {
+        0
+    };
+    let each = u64::from(shape.records + markers);
+    client.expect_decided(&place.topic, partitions, all * each)?;
+    if shape.offsets {
+        let groups = 0..shape.producers;
+        let groups: Vec<String> = groups.map(|i| format!("{}-{i}", place.name)).collect();
+        client.expect_committed(&groups, INPUT, all)?;
+    }
+    client.delete_topic(&place.topic)?;
+    let rate = outcome.counted as f64 / place.time.as_secs_f64();
+    Ok(Run {
+        outcome,
+        rate,
+        cost,
+    })
 }
 
 impl Session<'_> {
@@ -109,57 +191,36 @@ impl Session<'_> {
         }
     }
 
-    fn spent(&mut self) -> Result<Spent> {
-        Ok(Spent {
-            cpu: self.broker.process().cpu_seconds()?,
-            syncs: self.broker.syncs()?,
-        })
-    }
-
-    /// Adds what `count` transactions cost the broker since `before`.
-    fn add_cost(&mut self, row: u8, what: &str, before: &Spent, count: u64) -> Result<()> {
-        let after = self.spent()?;
-        let each = |total: f64| total / count as f64;
-        let cpu = each((after.cpu - before.cpu) * 1e6);
-        self.add(row, format!("{what}, broker CPU per transaction"), US, cpu);
-        if let (Some(before), Some(after)) = (before.syncs, after.syncs) {
-            let syncs = each((after - before) as f64);
+    fn add_cost(&mut self, row: u8, what: &str, cost: &Cost) {
+        self.add(
+            row,
+            format!("{what}, broker CPU per transaction"),
+            US,
+            cost.cpu_us,
+        );
+        if let Some(syncs) = cost.syncs {
             self.add(row, format!("{what}, syncs per transaction"), SYNCS, syncs);
         }
-        Ok(())
     }
 
     fn place(&mut self) -> Place {
         self.cases += 1;
-        let (warmup, time) = if self.quick {
-            (200, 1_000)
-        } else {
-            (500, 2_000)
-        };
-        Place {
-            name: format!("bench-{}", self.cases),
-            topic: format!("transactions-{}", self.cases),
-            input: INPUT.0.to_owned(),
-            warmup: Duration::from_millis(warmup),
-            time: Duration::from_millis(time),
-        }
+        place(self.cases, self.quick)
     }
 
     fn warm_up(&mut self, driver: &mut Driver) -> Result<()> {
-        progress("warm-up with transactions");
-        let mut place = self.place();
-        if !self.quick {
-            place.time = Duration::from_secs(4);
-        }
         let mut shape = Shape::new(16, 10);
         shape.offsets = true;
-        self.client.create_topic(&place.topic, PARTITIONS)?;
-        driver.prepare(&shape, &place)?;
-        driver.run(&place)?;
-        self.client.delete_topic(&place.topic)
+        warm_up(!self.quick, |_| {
+            let mut place = self.place();
+            if !self.quick {
+                place.time = Duration::from_secs(15);
+            }
+            Ok(run(&mut self.broker, &self.client, driver, &shape, &place)?.rate)
+        })
     }
 
-    /// Runs a case, checks what it left, and returns transactions per second too.
+    /// Runs a case and adds its cost. Also returns transactions per second.
     fn run(
         &mut self,
         (row, what): (u8, &str),
@@ -168,29 +229,10 @@ impl Session<'_> {
     ) -> Result<(Outcome, f64)> {
         progress(what);
         let place = self.place();
-        let partitions = i32::try_from(shape.partitions)?;
-        self.client.create_topic(&place.topic, partitions)?;
-        driver.prepare(shape, &place)?;
-        let before = self.spent()?;
-        let outcome = driver.run(&place).with_context(|| what.to_owned())?;
-        self.add_cost(row, what, &before, outcome.all)?;
-        let all = outcome.all + u64::from(shape.producers);
-        let markers = if shape.transactional {
-            shape.touched
-        } else {
-            0
-        };
-        let each = u64::from(shape.records + markers);
-        self.client
-            .expect_decided(&place.topic, partitions, all * each)?;
-        if shape.offsets {
-            let groups = 0..shape.producers;
-            let groups: Vec<String> = groups.map(|i| format!("{}-{i}", place.name)).collect();
-            self.client.expect_committed(&groups, INPUT, all)?;
-        }
-        self.client.delete_topic(&place.topic)?;
-        let rate = outcome.counted as f64 / place.time.as_secs_f64();
-        Ok((outcome, rate))
+        let run = run(&mut self.broker, &self.client, driver, shape, &place);
+        let run = run.with_context(|| what.to_owned())?;
+        self.add_cost(row, what, &run.cost);
+        Ok((run.outcome, run.rate))
     }
 
     /// Runs a case and adds its figures; transactions per second.
@@ -259,8 +301,9 @@ impl Session<'_> {
              {version} {seconds}"
         );
         let address = self.broker.address();
-        let (before, report) = loadgen_after(&address, &command, || self.spent())?;
-        self.add_cost(10, &what, &before, report.all_records)?;
+        let (before, report) = loadgen_after(&address, &command, || Spent::by(&mut self.broker))?;
+        let cost = before.cost(&mut self.broker, report.all_records)?;
+        self.add_cost(10, &what, &cost);
         // Of one record and one marker each.
         self.client
             .expect_decided(&topic, PARTITIONS, 2 * report.all_records)?;
