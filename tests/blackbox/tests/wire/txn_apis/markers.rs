@@ -113,6 +113,9 @@ async fn markers_from_the_brokers_host_where_it_has_another_address_than_loopbac
     let output = tokio::task::spawn_blocking(run).await.unwrap();
     assert!(output.status.success(), "{output:?}");
     assert_eq!(stable_end(&mut client, "markers-here").await, 3);
+    // The transaction was ongoing, so its producer must not commit the rest.
+    let commit = blackbox::raw::txn::end_request("markers-here", (pid, epoch), true);
+    assert_eq!(client.call(&commit, 3).await.unwrap().error_code, 90);
 }
 
 /// A WriteTxnMarkers of version 2 in bytes: a marker of a coordinator that raises the epoch with
@@ -237,7 +240,7 @@ async fn an_end_that_a_partition_refuses_is_left_to_who_writes_there() {
     let aborted = abort(&mut client, (pid, 1), "refused-end", &[0]).await;
     assert_eq!(aborted, [0]);
     assert_eq!(stable_end(&mut client, "refused-end").await, 3);
-    target.log_is_clean(&["a partition refuses the end of a transaction"]);
+    target.log_is_clean(&["partition rejected a transaction marker"]);
 }
 
 /// The code of a transactional batch of version 9, for partition 0.

@@ -78,6 +78,26 @@ pub(super) async fn of_producers(
     list(client, &all, producers).await
 }
 
+/// The transactional id whose ongoing transaction has this producer and includes this partition.
+pub(super) async fn ongoing(
+    client: &mut Client,
+    (pid, epoch): (i64, i16),
+    (topic, partition): (&str, i32),
+) -> Result<Option<ForceTerminate>, Failure> {
+    for listed in of_producers(client, &[pid]).await? {
+        let state = describe(client, &listed.transactional_id).await?;
+        let mut topics = state.topics.iter();
+        if state.transaction_state.as_str() == "Ongoing"
+            && (state.producer_id.0, state.producer_epoch) == (pid, epoch)
+            && topics.any(|one| one.topic.as_str() == topic && one.partitions.contains(&partition))
+        {
+            let transactional_id = listed.transactional_id;
+            return Ok(Some(ForceTerminate { transactional_id }));
+        }
+    }
+    Ok(None)
+}
+
 /// Ids of every broker: each knows those only that it coordinates.
 async fn list(
     client: &mut Client,

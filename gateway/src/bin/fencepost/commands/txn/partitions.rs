@@ -11,10 +11,11 @@ use kafka_protocol::messages::{
 };
 use serde::Serialize;
 
+use super::ids::ongoing;
 use super::or_none;
 use crate::client::topics::{Cluster, Place, text};
 use crate::client::{Client, RETRY_PAUSE};
-use crate::output::{Failure, Row, check};
+use crate::output::{Failure, Row, check, complain};
 
 /// Codes of an abort that pass, with nothing done: NOT_LEADER_OR_FOLLOWER, and of coordinators that
 /// have to be asked, COORDINATOR_LOAD_IN_PROGRESS and COORDINATOR_NOT_AVAILABLE. Not
@@ -212,6 +213,15 @@ impl Abort {
         let cluster = Cluster::ask(client, Some(&topics)).await?;
         let leader = cluster.leader(&(self.topic.clone(), self.partition))?;
         let aborted = self.named(client, leader).await?;
+        let producer = (aborted.producer_id, aborted.producer_epoch);
+        // With only a marker, the producer could still commit the rest of the transaction.
+        if self.start_offset.is_some()
+            && let Some(owner) = ongoing(client, producer, (&self.topic, self.partition)).await?
+        {
+            owner.run(client).await?;
+            complain("the transaction was ongoing; fenced its producer and aborted all of it");
+            return Ok((aborted, 0));
+        }
         let topic = WritableTxnMarkerTopic::default()
             .with_name(TopicName(text(&aborted.topic)))
             .with_partition_indexes(vec![aborted.partition]);
