@@ -11,6 +11,7 @@ pub mod gatewayproc;
 pub mod groups;
 pub mod http;
 pub mod loadgen;
+pub mod manual;
 pub mod oracle;
 pub mod pipes;
 pub mod process;

@@ -1,6 +1,4 @@
-//! The commands of the README about a consumer that waits, one after the other as they stand there.
-//!
-//! Needs kcat and curl.
+//! The README's stuck transaction, and the examples of `docs/clients.md`.
 
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -8,21 +6,12 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use blackbox::gatewayproc::{Gateway, GatewayOptions};
-use blackbox::process::repository;
+use blackbox::manual;
+use blackbox::oracle::class_path;
+use blackbox::process::{cache_dir, repository};
 use blackbox::wallclock::poll_until;
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value;
-
-/// The commands below a heading: what is indented.
-fn commands(heading: &str) -> Vec<String> {
-    let readme = std::fs::read_to_string(repository().join("README.md")).unwrap();
-    let (_, section) = readme.split_once(&format!("## {heading}\n")).unwrap();
-    let section = section.split("\n## ").next().unwrap();
-    let lines = section.lines().filter_map(|line| line.strip_prefix("    "));
-    // A line that ends in a backslash goes on in the next one.
-    let text = lines.collect::<Vec<_>>().join("\n").replace("\\\n", " ");
-    text.lines().map(str::to_owned).collect()
-}
 
 struct Reader<'a> {
     gateway: &'a Gateway,
@@ -33,9 +22,7 @@ impl Reader<'_> {
     /// The command on the ports of this broker.
     fn here(&self, command: &str) -> String {
         assert!(command.contains("127.0.0.1:9092") || command.contains("127.0.0.1:9644"));
-        command
-            .replace("127.0.0.1:9092", &self.gateway.address())
-            .replace("127.0.0.1:9644", &self.gateway.admin_address())
+        manual::addressed_to(self.gateway, command)
     }
 
     /// Types a command, and what it prints.
@@ -81,10 +68,11 @@ fn a_person_sees_why_a_consumer_waits_and_helps_it() {
         gateway: &gateway,
         dir: dir.path(),
     };
-    let commands = commands("See why a consumer waits");
-    let [open, behind, read, why, abort, read_again] = commands.as_slice() else {
+    let commands = manual::commands("README.md", "Find and abort a stuck transaction").unwrap();
+    let [open, later, read, summary, abort, read_again] = commands.as_slice() else {
         panic!("{commands:#?}");
     };
+    let why = summary.strip_suffix(" | jq -r .summary").unwrap();
     let open = open.strip_suffix(" &").unwrap();
     let client = Command::new("bash")
         .args(["-c", &format!("exec 2>/dev/null; {}", reader.here(open))])
@@ -98,7 +86,8 @@ fn a_person_sees_why_a_consumer_waits_and_helps_it() {
         seen["holder"]["standing"] == "ongoing" && seen["heldBack"].as_i64() > Some(1000)
     });
     assert_eq!(seen["holder"]["transactionalId"], "demo", "{seen:#}");
-    reader.types(behind);
+    assert!(reader.types(summary).contains("demo"));
+    reader.types(later);
     assert_eq!(reader.types(read), "");
     let seen: Value = serde_json::from_str(&reader.types(why)).unwrap();
     assert_eq!(
@@ -113,5 +102,36 @@ fn a_person_sees_why_a_consumer_waits_and_helps_it() {
         "{aborted:#}"
     );
     reader.asks_until(why, |seen| seen["heldBack"] == 0);
-    assert_eq!(reader.types(read_again), "behind\n");
+    assert_eq!(reader.types(read_again), "later\n");
+}
+
+#[test]
+#[ignore = "stage clients: needs real clients"]
+fn the_client_examples_commit_and_read_a_record() {
+    let dir = tempfile::tempdir().unwrap();
+    let gateway = Gateway::start(&dir.path().join("data"), &GatewayOptions::default()).unwrap();
+    for file in ["go.mod", "go.sum"] {
+        let pinned = repository().join("tests/clients/go").join(file);
+        std::fs::copy(pinned, dir.path().join(file)).unwrap();
+    }
+    let clients = cache_dir().join("clients");
+    let (jars, python) = (class_path().unwrap(), clients.join("venv/bin/python"));
+    let examples: [(&str, &str, &str, &[&str]); 4] = [
+        ("Java", "java", "Hello.java", &["java", "-cp", &jars]),
+        ("Python", "python", "hello.py", &[python.to_str().unwrap()]),
+        ("Go", "go", "main.go", &["go", "run"]),
+        ("Node", "js", "hello.js", &["node"]),
+    ];
+    for (heading, language, file, program) in examples {
+        let code = manual::blocks("docs/clients.md", heading, language).unwrap();
+        let code = manual::addressed_to(&gateway, &code[0]);
+        std::fs::write(dir.path().join(file), code).unwrap();
+        let mut command = Command::new("timeout");
+        command.arg("300").args(program).arg(file);
+        command.env("NODE_PATH", clients.join("node/node_modules"));
+        let output = command.current_dir(dir.path()).output().unwrap();
+        assert!(output.status.success(), "{heading}: {output:?}");
+        let printed = String::from_utf8(output.stdout).unwrap();
+        assert_eq!(printed.lines().last(), Some("hello"), "{heading}");
+    }
 }

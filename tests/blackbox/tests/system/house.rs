@@ -8,6 +8,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use blackbox::gatewayproc::binary;
+use blackbox::manual;
 use blackbox::process::repository;
 
 /// The JSON array of a Dockerfile instruction, the last of that name.
@@ -115,16 +116,13 @@ fn the_images_build_command_names_a_package_of_this_workspace() {
     );
 }
 
-/// What the README has a container run: what stands behind the image's name.
+/// The command after the image's name in each `docker run` of the manual.
 #[test]
-fn the_readmes_containers_serve() {
-    let readme = fs::read_to_string(repository().join("README.md")).unwrap();
-    let lines = readme.lines().filter_map(|line| line.strip_prefix("    "));
-    let text = lines.collect::<Vec<_>>().join("\n").replace("\\\n", " ");
-    let runs: Vec<&str> = text
-        .lines()
-        .filter(|line| line.starts_with("docker run "))
-        .collect();
+fn the_manuals_containers_serve() {
+    let second = "Reach it from other containers, and open the admin port";
+    let commands = |heading| manual::commands("docs/containers.md", heading).unwrap();
+    let mut runs = ["Run the image", second].map(commands).concat();
+    runs.retain(|line| line.starts_with("docker run "));
     assert_eq!(runs.len(), 2, "{runs:?}");
     let dockerfile = fs::read_to_string(repository().join("Dockerfile")).unwrap();
     for run in runs {

@@ -7,6 +7,7 @@ mod house;
 mod image;
 mod install;
 mod kit_on_kafka;
+mod manual;
 mod released_data;
 mod space;
 mod tidy;
