@@ -7,8 +7,7 @@ services:
       - /var/lib/fencepost
       - --default
       - listeners=PLAINTEXT://0.0.0.0:9092
-      # What clients are told: right for those on this machine. Other services need a listener of their
-      # own: README, "In a container".
+      # For clients on the host. Other containers need their own listener: see docs/containers.md.
       - --default
       - advertised.listeners=PLAINTEXT://localhost:9092
     ports:

@@ -145,9 +145,11 @@ impl Abort {
         let source = Source::owner(&*app.txns);
         let before = self.shown(app, &source, &entry);
         if !self.is_meant(&entry, &before.etag) {
-            return Err(Problem::changed(
-                "txnSeq or If-Match does not match the current transaction; inspect it again",
-            ));
+            return Err(Problem::changed(format!(
+                "txnSeq or If-Match does not match the current transaction, whose txnSeq is {} \
+                 and whose ETag is {}; inspect it again",
+                entry.txn_seq, before.etag
+            )));
         }
         let plan = plan(app, &entry);
         let (outcome, after) = if self.dry_run {

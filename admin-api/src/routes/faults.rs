@@ -101,7 +101,8 @@ pub(crate) async fn add(
         ..Act::default()
     };
     let hold = app.txns.hold(asked.transactional_id.as_deref());
-    let hold = hold.ok_or_else(|| Problem::conflict("too many active faults; release one first"))?;
+    let hold =
+        hold.ok_or_else(|| Problem::conflict("too many active faults; release one first"))?;
     let outcome = format!("injected fault {} (hold-markers)", hold.number);
     app.audit
         .note(app.txns.now_ms(), act, Effect::Changed, 201, &outcome);

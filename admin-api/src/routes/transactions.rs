@@ -111,7 +111,10 @@ impl Filter {
         let partition = params.number("partition")?;
         let topic = text("topic")?;
         if partition.is_some() && topic.is_none() {
-            return Err(Problem::invalid("partition", "requires the topic parameter"));
+            return Err(Problem::invalid(
+                "partition",
+                "requires the topic parameter",
+            ));
         }
         Ok(Self {
             states,

@@ -42,7 +42,7 @@ pub enum StartError {
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// A socket could not be bound.
-    #[error("cannot listen on {address} ({key}): {source}")]
+    #[error("cannot listen on {address} ({key}): {source}; change it with --override {key}=...")]
     Bind {
         /// The key that asks for it.
         key: &'static str,

@@ -51,7 +51,11 @@ pub fn report_opened(opened: &ShardInfo) {
     }
     if opened.dropped_tail_bytes > 0 {
         let (shard, bytes) = (opened.shard.0, opened.dropped_tail_bytes);
-        tracing::info!(shard, bytes, "discarded an incomplete write at the end of the shard");
+        tracing::info!(
+            shard,
+            bytes,
+            "discarded an incomplete write at the end of the shard"
+        );
     }
 }
 

@@ -24,7 +24,7 @@ use store_adapter::store::StoreError;
 use store_adapter::volume::SyncCounters;
 
 use crate::protocol::api::{ApiResponse, api_table};
-pub(crate) use crate::protocol::error_name::name as error_name;
+pub use crate::protocol::error_name::name as error_name;
 
 pub use compaction::{Compacted, Compactions};
 pub use history::HistoryCounters;

@@ -170,6 +170,7 @@ pub struct ApiInfo {
 #[macro_export]
 macro_rules! api_list {
     ($apply:ident) => {
+        #[rustfmt::skip]
         $apply! {
             Produce, 0, 3..=13, 0, kp::ProduceRequest, kp::ProduceResponse,
                 "Supports acks=0, 1 and all; acks=1 behaves like acks=all. v0-2 are advertised but \

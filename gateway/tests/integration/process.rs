@@ -204,7 +204,7 @@ async fn sighup_and_sigusr1_end_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let (mut process, addresses, mut log) = start_logged(dir.path(), &[]);
     signal(&process, "HUP");
-    log.until("nothing is reloaded");
+    log.until("reloading is not supported");
     signal(&process, "USR1");
     let state = log.until("\"message\":\"state\"");
     assert!(state.contains("\"partitions\":0"), "{state}");
@@ -223,7 +223,7 @@ async fn the_log_may_be_logfmt() {
     let kafka = format!(" kafka={} ", addresses.kafka);
     assert!(ready.contains(&kafka), "{ready}");
     signal(&process, "HUP");
-    let quoted = log.until("nothing is reloaded");
+    let quoted = log.until("reloading is not supported");
     assert!(quoted.contains(" msg=\""), "{quoted}");
     signal(&process, "TERM");
     assert_eq!(process.child.wait().unwrap().code(), Some(0));
@@ -241,7 +241,7 @@ fn a_double_start_is_refused() {
     let second = second.unwrap();
     assert_eq!(second.status.code(), Some(1));
     let log = String::from_utf8(second.stderr).unwrap();
-    assert!(log.contains("broker 0 runs already on host"), "{log}");
+    assert!(log.contains("broker 0 is already running on host"), "{log}");
     // How files are named says nothing to who starts it.
     assert!(!log.contains("kaas-"), "{log}");
 }
@@ -270,10 +270,7 @@ fn wrong_arguments_and_values_exit_with_2_and_say_why() {
             vec!["--override", "num.partitions"],
             "must be in the form key=value",
         ),
-        (
-            vec![file],
-            "line 3): must be an integer from 1 to 10000",
-        ),
+        (vec![file], "line 3): must be an integer from 1 to 10000"),
         (vec!["no-such-file"], "no-such-file"),
         (vec!["--log", "a=b=c"], "logging.filter"),
         (vec!["--log", "wran"], "logging.filter"),
@@ -359,11 +356,11 @@ async fn a_second_signal_during_the_drain_ends_the_process_at_once() {
         tokio::task::yield_now().await;
     }
     signal(&process, "TERM");
-    log.until("once more stops at once");
+    log.until("signal again to exit immediately");
     assert!(process.child.try_wait().unwrap().is_none());
     signal(&process, "TERM");
     assert_eq!(process.child.wait().unwrap().code(), Some(1));
-    log.until("stopped at once");
+    log.until("exiting without completing the shutdown");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -410,7 +407,7 @@ async fn a_process_that_was_taken_over_says_so_once_and_exits_with_1() {
     assert_eq!(first.child.wait().unwrap().code(), Some(1));
     let mut rest = String::new();
     log.0.read_to_string(&mut rest).unwrap();
-    let said = "another process of this broker has taken over; stopping";
+    let said = "another process with this broker ID has taken over; shutting down";
     let errors: Vec<_> = rest.lines().filter(|line| line.contains("ERROR")).collect();
     assert_eq!(errors.len(), 1, "{rest}");
     assert!(errors[0].contains(said), "{rest}");
@@ -444,7 +441,7 @@ fn refused(data: &Path, more: &[&str]) -> String {
     // Either the one line or the other comes.
     let line = log.until("\"message\":\"");
     let mut line: serde_json::Value = serde_json::from_str(&line).unwrap();
-    while line["message"] != "the broker did not start" {
+    while line["message"] != "failed to start the broker" {
         assert_ne!(line["message"], "ready", "{} {more:?}", data.display());
         line = serde_json::from_str(&log.until("\"message\":\"")).unwrap();
     }
@@ -475,8 +472,11 @@ fn every_refused_start_names_the_file_and_what_is_wrong() {
     };
     let index = file.to_str().unwrap();
     let mut cases = vec![
-        (refused(&file, &[]), "file: use as a directory"),
-        (refused(&within, &[]), "file/data: use as a directory"),
+        (refused(&file, &[]), "file: failed to use as a directory"),
+        (
+            refused(&within, &[]),
+            "file/data: failed to use as a directory",
+        ),
         (refused(&whole, &["--index-dir", index]), "file/cluster-id"),
     ];
     for path in ["__cluster/cluster.json", "__cluster/assignment.json"] {
@@ -484,7 +484,7 @@ fn every_refused_start_names_the_file_and_what_is_wrong() {
     }
     for (error, path) in cases {
         assert!(error.contains(path), "{path} is not in {error:?}");
-        for garbled in [": :", "\": ", "offline: offline"] {
+        for garbled in [": :", "\": ", "offline: store offline"] {
             assert!(!error.contains(garbled), "{error:?}");
         }
         assert!(error.contains(dir.path().to_str().unwrap()), "{error:?}");
@@ -579,8 +579,9 @@ fn a_log_for_people_warns_once_of_each_key_without_effect_and_ends_with_the_bann
     let expected = format!(
         "fencepost {}, broker 0\n  \
          store       sled: in {data}\n  \
-         durability  an acknowledged batch is on the disk (flush.policy=fsync)\n  \
-         PLAINTEXT   clients are told {kafka}\n  \
+         durability  records are synced to disk before they are acknowledged \
+         (flush.policy=fsync)\n  \
+         PLAINTEXT   advertised as {kafka}\n  \
          admin       http://{admin}/readyz?verbose  http://{admin}/metrics\n\n  \
          echo hello | kcat -P -b {kafka} -t greetings -X enable.idempotence=true\n",
         env!("CARGO_PKG_VERSION")

@@ -76,7 +76,10 @@ pub(crate) async fn a_second_process(layout: Layout) {
     match layout {
         // It shares the index, which is looked at first.
         Layout::Journal => assert!(said.contains("in use by another process"), "{said}"),
-        Layout::Kv => assert_eq!(said, "refused fenced by a newer leader epoch or shard owner"),
+        Layout::Kv => assert_eq!(
+            said,
+            "refused fenced by a newer leader epoch or shard owner"
+        ),
     }
     store.submit(vec![stores::append(0, 1)]).await.unwrap();
     if layout == Layout::Journal {

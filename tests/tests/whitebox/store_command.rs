@@ -214,7 +214,10 @@ async fn an_export_tells_what_became_of_transactions() {
     assert_eq!(unsure.status.code(), Some(1));
     assert_eq!(values(&unsure).len(), 6);
     let said = text(&unsure.stderr);
-    assert!(said.contains("what became of its transaction"), "{said}");
+    assert!(
+        said.contains("outcome of the transaction is unreadable"),
+        "{said}"
+    );
 }
 
 /// Flips a bit in the batch of the offsets 2 and 3 of `orders`; the file.
@@ -315,7 +318,10 @@ async fn databases_of_kv_are_read_too() {
         let refused = store(&data_dir, arguments);
         assert_eq!(refused.status.code(), Some(1));
         let said = text(&refused.stderr);
-        assert!(said.contains("layout=kv is read only then"), "{said}");
+        assert!(
+            said.contains("--live is not supported with layout=kv"),
+            "{said}"
+        );
     }
     gateway.stop().unwrap();
     let before = tree(&data_dir);
@@ -341,7 +347,7 @@ async fn databases_of_kv_are_read_too() {
     assert_eq!((dumped.len(), &dumped[0]["endOffset"]), (4, &4.into()));
     assert_eq!(lines(&kv(&["dump"]))[0]["layout"], "kv");
     let unknown = text(&kv(&["export", "no-such"]).stderr);
-    assert!(unknown.contains("no log of topic"), "{unknown}");
+    assert!(unknown.contains("was not found in this store"), "{unknown}");
     assert_eq!(tree(&data_dir), before);
     for signal in ["TERM", "INT", "HUP", "KILL"] {
         if signal == "HUP" && ignores_hang_up() {
@@ -382,7 +388,10 @@ async fn databases_of_kv_are_read_too() {
     let checked = kv(&["check"]);
     assert_eq!(checked.status.code(), Some(1));
     let said = text(&checked.stderr);
-    assert!(said.contains("shard-0/kv/rounds: it is gone"), "{said}");
+    assert!(
+        said.contains("shard-0/kv/rounds: the file is missing"),
+        "{said}"
+    );
     for verb in ["export", "dump"] {
         let refused = kv(&[verb, "small"]);
         assert_eq!(refused.status.code(), Some(1));
@@ -420,7 +429,10 @@ async fn a_log_that_lost_its_end_is_found() {
         said.contains("orders/0/producer-state.snapshot: "),
         "{said}"
     );
-    assert!(said.contains("records at its end are lost"), "{said}");
+    assert!(
+        said.contains("records at the end of the log are lost"),
+        "{said}"
+    );
 }
 
 /// A number in a file gets another value; behind it stands the checksum of either content.
@@ -461,19 +473,19 @@ async fn a_manifest_that_is_damaged_or_tells_of_more_is_found() {
                 "\"highWatermark\":5",
                 "\"highWatermark\":6",
                 true,
-                "records at its end are lost",
+                "records at the end of the log are lost",
             ),
             (
                 "\"logStartOffset\":0",
                 "\"logStartOffset\":5",
                 true,
-                "it began at 5",
+                "shows log start offset 5",
             ),
             (
                 format!("\"epoch\":{epoch}").as_str(),
                 "\"epoch\":4000000000",
                 true,
-                "this tells of 4000000000",
+                "epoch 4000000000",
             ),
         ] {
             rewrite(&manifest, from, to, with_sum);
@@ -482,7 +494,7 @@ async fn a_manifest_that_is_damaged_or_tells_of_more_is_found() {
             let said = text(&checked.stderr);
             assert!(said.contains("\norders/0/manifest.json: "), "{said}");
             assert!(said.contains(expected), "{said}");
-            assert!(said.contains("1 findings"), "{said}");
+            assert!(said.contains("problems found: 1"), "{said}");
             std::fs::write(&manifest, &whole).unwrap();
         }
         // Beside a log that is gone.
@@ -491,7 +503,7 @@ async fn a_manifest_that_is_damaged_or_tells_of_more_is_found() {
         std::fs::write(lost.join("manifest.json"), &whole).unwrap();
         let said = text(&store(&data_dir, &["check"]).stderr);
         assert!(said.contains("\norders/7/manifest.json: the store has no log of orders-7"));
-        assert!(said.contains("1 findings"), "{said}");
+        assert!(said.contains("problems found: 1"), "{said}");
         std::fs::remove_dir_all(&lost).unwrap();
         // Of another topic that had the name.
         let id = text(&whole);

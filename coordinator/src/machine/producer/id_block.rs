@@ -13,9 +13,7 @@ pub const BROKER_ID_MAX: i32 = 8190;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum IdBlockError {
     /// The broker's number is out of range.
-    #[error(
-        "cannot allocate producer ids: broker id {0} must be between 0 and {BROKER_ID_MAX}"
-    )]
+    #[error("cannot allocate producer ids: broker id {0} must be between 0 and {BROKER_ID_MAX}")]
     BrokerId(i32),
     /// The first local value is negative.
     #[error("the next producer id block starts at a negative value ({0})")]

@@ -11,15 +11,13 @@ pub enum TxnError {
     #[error("the transaction would exceed the maximum number of partitions or groups")]
     TooLarge,
     /// The timeout is not positive, or above `transaction.max.timeout.ms`.
-    #[error(
-        "the transaction timeout must be positive and at most transaction.max.timeout.ms"
-    )]
+    #[error("the transaction timeout must be positive and at most transaction.max.timeout.ms")]
     InvalidTransactionTimeout,
     /// A transaction of this id is not finished; retriable.
     #[error("another transaction with this transactional id is still in progress")]
     ConcurrentTransactions,
     /// A newer session has taken the id over.
-    #[error("the producer was fenced by a newer producer with the same transactional id")]
+    #[error("the producer epoch is outdated: a newer producer, a timeout or an abort fenced it")]
     ProducerFenced,
     /// The same, as older versions of requests and other APIs call it.
     #[error("the producer epoch is not the current epoch")]

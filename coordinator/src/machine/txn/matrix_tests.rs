@@ -51,14 +51,13 @@ fn states() -> Vec<(String, Option<TxnEntry>, i16)> {
     all
 }
 
-type Row = (String, String, String);
+type Row = (String, String);
 
 fn row<R: Clone>(
     before: Option<&TxnEntry>,
     name: String,
     decision: &Decision<R>,
     show: impl Fn(&R) -> String,
-    source: &str,
 ) -> Row {
     let mut text = told(decision, show);
     if let Decision::Persist(change, _) = decision {
@@ -72,7 +71,7 @@ fn row<R: Clone>(
         }
         assert_ne!(change.next.as_ref(), before, "{name}: nothing changes");
     }
-    (name, text, source.to_owned())
+    (name, text)
 }
 
 fn markers(owed: &Dispatch) -> String {
@@ -108,7 +107,7 @@ fn levels(rows: &mut Vec<Row>, make: impl Fn(&Ctx) -> Row) {
     let (first, second) = (make(&ctx(1)), make(&ctx(2)));
     if first.1 != second.1 {
         let name = format!("{}, at transaction.version 1", first.0);
-        rows.push((name, first.1, first.2));
+        rows.push((name, first.1));
     }
     rows.push(second);
 }
@@ -122,7 +121,7 @@ fn asked(entry: Option<&TxnEntry>, relation: &str, at: Session) -> Vec<Row> {
         levels(&mut rows, |ctx| {
             let decision = init_producer_id(entry, &init(version, (pid, epoch)), ctx);
             let name = of(&format!("InitProducerId v{version}"));
-            row(entry, name, &decision, show_session, "2.2, T05 T07 T08 T10")
+            row(entry, name, &decision, show_session)
         });
     }
     for version in [1, 4, 5] {
@@ -131,7 +130,7 @@ fn asked(entry: Option<&TxnEntry>, relation: &str, at: Session) -> Vec<Row> {
                 let decision = end_txn(entry, &end(version, pid, epoch, commit), ctx);
                 let way = if commit { "commit" } else { "abort" };
                 let name = of(&format!("EndTxn v{version} {way}"));
-                row(entry, name, &decision, show_end, "3.2, 3.3, T19-T31")
+                row(entry, name, &decision, show_end)
             });
         }
     }
@@ -142,8 +141,7 @@ fn asked(entry: Option<&TxnEntry>, relation: &str, at: Session) -> Vec<Row> {
     ] {
         levels(&mut rows, |ctx| {
             let decision = add_partitions(entry, at, &[named("A", 0)], class, None, ctx);
-            let source = "3.2, 1.5, T13-T17 T37 T44";
-            row(entry, of(what), &decision, show_added, source)
+            row(entry, of(what), &decision, show_added)
         });
     }
     let group: Arc<str> = "h".into();
@@ -153,18 +151,12 @@ fn asked(entry: Option<&TxnEntry>, relation: &str, at: Session) -> Vec<Row> {
     ] {
         levels(&mut rows, |ctx| {
             let decision = add_groups(entry, at, &group, class, None, ctx);
-            row(entry, of(what), &decision, show_added, "3.2")
+            row(entry, of(what), &decision, show_added)
         });
     }
     let decision = verify_partitions(entry, at, &[named("A", 0), named("A", 1)]);
     let show = |verified: &Verified| format!("but {:?}", verified.missing);
-    rows.push(row(
-        entry,
-        of("verify A-0 A-1"),
-        &decision,
-        show,
-        "3.2, 1.5",
-    ));
+    rows.push(row(entry, of("verify A-0 A-1"), &decision, show));
     for group in ["g", "h"] {
         let decision = verify_group(entry, at, group);
         let show = |found: &Option<u64>| match found {
@@ -172,7 +164,7 @@ fn asked(entry: Option<&TxnEntry>, relation: &str, at: Session) -> Vec<Row> {
             None => "not in it".to_owned(),
         };
         let name = of(&format!("verify {group}"));
-        rows.push(row(entry, name, &decision, show, "3.2, T61"));
+        rows.push(row(entry, name, &decision, show));
     }
     rows
 }
@@ -189,32 +181,26 @@ fn by_itself(entry: &TxnEntry) -> Vec<Row> {
         let decision = time_out(entry, &late(ctx));
         let name = "the reaper, late".to_owned();
         let aborted = |aborted: &bool| if *aborted { "aborted" } else { "-" }.to_owned();
-        row(Some(entry), name, &decision, aborted, "3.7")
+        row(Some(entry), name, &decision, aborted)
     });
     levels(&mut rows, |ctx| {
         let decision = expire(entry, 604_800_000, &late(ctx));
         let name = "expiry, late".to_owned();
-        row(Some(entry), name, &decision, nothing, "2.2, T52")
+        row(Some(entry), name, &decision, nothing)
     });
     for (relation, epoch) in [("current", entry.epoch.0), ("stale", entry.epoch.0 - 1)] {
         levels(&mut rows, |ctx| {
             let session = session(entry.pid.0, epoch);
             let decision = abort(Some(entry), Some(session), None, ctx);
             let name = format!("an administrator aborts it, {relation}");
-            row(Some(entry), name, &decision, nothing, "3.7")
+            row(Some(entry), name, &decision, nothing)
         });
     }
     if owed_by(entry).is_some() {
         let change = complete(entry, &local(entry), &ctx(2)).unwrap();
         let decision = Decision::Persist(Box::new(change), Then::Answer(()));
         let name = "every marker is durable".to_owned();
-        rows.push(row(
-            Some(entry),
-            name,
-            &decision,
-            nothing,
-            "3.4, T20 T23 T28",
-        ));
+        rows.push(row(Some(entry), name, &decision, nothing));
     }
     rows
 }
@@ -224,13 +210,7 @@ fn rows(entry: Option<&TxnEntry>, held: i16) -> Vec<Row> {
     for level in [1, 2] {
         let decision = init_producer_id(entry, &init(5, NONE), &ctx(level));
         let name = format!("InitProducerId v5, none, version {level}");
-        rows.push(row(
-            entry,
-            name,
-            &decision,
-            show_session,
-            "2.1, 2.2, 3.8, T01 T02 T11 T67",
-        ));
+        rows.push(row(entry, name, &decision, show_session));
     }
     let current = entry.map_or((PID, held), |entry| (entry.pid.0, entry.epoch.0));
     let mut claims = vec![("current", current), ("held", (PID, held))];
@@ -257,15 +237,14 @@ fn rows(entry: Option<&TxnEntry>, held: i16) -> Vec<Row> {
 fn the_matrix_is_as_written() {
     let mut text = String::from(
         "Transactions: state x request x epochs -> reply, next state, effects.\n\
-         Sources are sections of the coordinator's contract and its vectors (T). Numbers at the\n\
-         beginning of a reply are Kafka's codes; #n is the number of a transaction. Written by a\n\
-         test: UPDATE_GOLDEN=1.\n",
+         A reply begins with Kafka's error code; #n is the number of a transaction.\n\
+         Written by a test: UPDATE_GOLDEN=1.\n",
     );
     for (name, entry, held) in states() {
         let is = entry.as_ref().map_or("-".to_owned(), state);
         writeln!(text, "\n== {name}\n   {is}").unwrap();
-        for (name, told, source) in rows(entry.as_ref(), held) {
-            writeln!(text, "{name}: {told}  ({source})").unwrap();
+        for (name, told) in rows(entry.as_ref(), held) {
+            writeln!(text, "{name}: {told}").unwrap();
         }
     }
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("golden/txn_matrix.txt");

@@ -73,9 +73,7 @@ impl DamageLog {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum NoCopy {
     /// There are as many copies as are kept.
-    #[error(
-        "{dir} has reached its limit of {KEPT_MAX} copies; delete those you do not need"
-    )]
+    #[error("{dir} has reached its limit of {KEPT_MAX} copies; delete those you do not need")]
     TooMany {
         /// The directory of the copies.
         dir: String,

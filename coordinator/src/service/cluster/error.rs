@@ -43,9 +43,7 @@ pub enum StartError {
         name: String,
     },
     /// The volume was written by another version.
-    #[error(
-        "the volume has layout version {found}, but this release supports only version 1"
-    )]
+    #[error("the volume has layout version {found}, but this release supports only version 1")]
     UnsupportedVersion {
         /// The version.
         found: u32,

@@ -16,9 +16,7 @@ pub enum NameError {
     #[error("a topic name cannot be \".\" or \"..\"")]
     Dots,
     /// It is too long.
-    #[error(
-        "a topic name must be at most {NAME_LEN_MAX} characters long, but this one has {0}"
-    )]
+    #[error("a topic name must be at most {NAME_LEN_MAX} characters long, but this one has {0}")]
     TooLong(usize),
     /// It holds something else than ASCII letters, digits, `.`, `_` and `-`.
     #[error("topic name {0:?} may contain only ASCII letters, digits, '.', '_' and '-'")]

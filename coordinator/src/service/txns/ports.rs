@@ -127,5 +127,7 @@ impl GroupDecisions for Offsets {
 }
 
 fn undecided(group: &str, error: GroupError) -> PortError {
-    PortError(format!("failed to commit or abort the pending offsets of group {group:?}: {error}"))
+    PortError(format!(
+        "failed to commit or abort the pending offsets of group {group:?}: {error}"
+    ))
 }

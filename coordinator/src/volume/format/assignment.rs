@@ -124,11 +124,15 @@ impl Format for AssignmentFile {
         ];
         for (name, slots) in lists {
             if !(0..).zip(slots).all(|(n, entry): (u32, _)| entry.slot == n) {
-                return Err(FormatError(format!("{name} are not numbered consecutively from 0")));
+                return Err(FormatError(format!(
+                    "{name} are not numbered consecutively from 0"
+                )));
             }
         }
         if !self.brokers.is_sorted_by(|a, b| a.id < b.id) {
-            return Err(FormatError("brokers are not in ascending order of id".into()));
+            return Err(FormatError(
+                "brokers are not in ascending order of id".into(),
+            ));
         }
         let keys = self.partitions.iter();
         let mut keys: Vec<_> = keys.map(|p| (p.topic.as_str(), p.partition)).collect();

@@ -110,18 +110,17 @@ impl TryFrom<Extra> for FencesFile {
             if let Some(pid) = producer_id(&key) {
                 let epoch = value.as_i64().and_then(|epoch| i16::try_from(epoch).ok());
                 let epoch = epoch.filter(|epoch| *epoch >= 0);
-                let epoch = epoch.ok_or_else(|| format!(
-                    "producer {pid} has the invalid fence epoch {value}"
-                ))?;
+                let epoch = epoch
+                    .ok_or_else(|| format!("producer {pid} has the invalid fence epoch {value}"))?;
                 file.fences.insert(pid, epoch);
             } else if key == SEEN {
                 let seen: Map<String, Value> =
                     serde_json::from_value(value).map_err(|error| format!("{SEEN}: {error}"))?;
                 for (key, at) in seen {
                     let known = producer_id(&key).zip(at.as_i64());
-                    let (pid, at) = known.ok_or_else(|| format!(
-                        "{SEEN}: invalid producer id {key} or timestamp {at}"
-                    ))?;
+                    let (pid, at) = known.ok_or_else(|| {
+                        format!("{SEEN}: invalid producer id {key} or timestamp {at}")
+                    })?;
                     file.seen_ms.insert(pid, at);
                 }
             } else {

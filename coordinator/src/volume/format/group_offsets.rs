@@ -176,7 +176,9 @@ impl GroupOffsetsFile {
                 ));
             }
             if !seen.insert(id) {
-                return Some(format!("producer {id} is listed twice in the staged offsets"));
+                return Some(format!(
+                    "producer {id} is listed twice in the staged offsets"
+                ));
             }
             let number = TxnNumber {
                 epoch: ProducerEpoch(txn.producer_epoch),
@@ -190,7 +192,9 @@ impl GroupOffsetsFile {
             }
             for (key, staged) in &txn.offsets {
                 if split(key).is_none() {
-                    return Some(format!("staged key {key:?} is not in the form topic/partition"));
+                    return Some(format!(
+                        "staged key {key:?} is not in the form topic/partition"
+                    ));
                 }
                 if staged.seq >= next {
                     return Some(format!(

@@ -215,7 +215,9 @@ impl Format for TxnIndexSnapshot {
 
 fn check_head(version: u32, end: Option<i64>, last: Option<LastBatch>) -> Result<(), FormatError> {
     if version != SNAPSHOT_VERSION {
-        return Err(FormatError(format!("unsupported snapshot version {version}; expected 1")));
+        return Err(FormatError(format!(
+            "unsupported snapshot version {version}; expected 1"
+        )));
     }
     match (end, last) {
         (Some(end), _) if end < 0 => Err(FormatError(format!("log_end_offset {end} is negative"))),
@@ -231,7 +233,10 @@ fn check_head(version: u32, end: Option<i64>, last: Option<LastBatch>) -> Result
 
 fn check_entry(entry: &ProducerEntry, end: i64) -> Result<(), String> {
     if entry.producer_id < 0 || entry.epoch < 0 {
-        return Err(format!("the producer id or the epoch ({}) is negative", entry.epoch));
+        return Err(format!(
+            "the producer id or the epoch ({}) is negative",
+            entry.epoch
+        ));
     }
     if entry.recent.len() > WINDOW_LEN {
         return Err(format!(
@@ -251,7 +256,9 @@ fn check_entry(entry: &ProducerEntry, end: i64) -> Result<(), String> {
         let last_offset = last_offset(batch);
         let ordered = before < batch.base_offset && batch.base_offset <= last_offset;
         if batch.first_seq < 0 || batch.last_seq < 0 || !ordered || last_offset >= end {
-            return Err(format!("batch {batch:?} has invalid sequence numbers or offsets"));
+            return Err(format!(
+                "batch {batch:?} has invalid sequence numbers or offsets"
+            ));
         }
         before = last_offset;
     }

@@ -52,9 +52,12 @@ impl Format for TopicIdFile {
     fn check(&self) -> Result<(), FormatError> {
         match (self.partitions, &self.shards) {
             (Some(0), _) if !self.deleted => Err(FormatError("the topic has no partitions".into())),
-            (Some(n), Some(shards)) if u32::try_from(shards.len()) != Ok(n) => Err(FormatError(
-                format!("the topic has {n} partitions but {} shard entries", shards.len()),
-            )),
+            (Some(n), Some(shards)) if u32::try_from(shards.len()) != Ok(n) => {
+                Err(FormatError(format!(
+                    "the topic has {n} partitions but {} shard entries",
+                    shards.len()
+                )))
+            }
             _ => Ok(()),
         }
     }

@@ -216,7 +216,10 @@ impl TxnEntryFile {
 
     fn contradiction(&self) -> Option<String> {
         if self.pid < 0 || self.epoch < 0 {
-            return Some(format!("producer id {} or epoch {} is negative", self.pid, self.epoch));
+            return Some(format!(
+                "producer id {} or epoch {} is negative",
+                self.pid, self.epoch
+            ));
         }
         let negative = |list: &[TopicPartitionsEntry]| {
             let mut all = list.iter().flat_map(|topic| &topic.partitions);

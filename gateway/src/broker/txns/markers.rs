@@ -20,7 +20,10 @@ impl LocalMarkers {
     /// From now on markers go to this broker's partitions.
     pub fn bind(&self, broker: &Arc<Broker>) {
         let bound = self.broker.set(Arc::downgrade(broker));
-        debug_assert!(bound.is_ok(), "the marker sink is already bound to a broker");
+        debug_assert!(
+            bound.is_ok(),
+            "the marker sink is already bound to a broker"
+        );
     }
 
     fn broker(&self) -> Result<Arc<Broker>, PortError> {

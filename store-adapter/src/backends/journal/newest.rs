@@ -94,7 +94,10 @@ async fn judge(
         return Ok(None);
     }
     let Some(id) = FileId::from_name(shard, &newest.file) else {
-        return Err(corrupt(format!("{:?} is not a valid journal file name", newest.file)));
+        return Err(corrupt(format!(
+            "{:?} is not a valid journal file name",
+            newest.file
+        )));
     };
     let found = sources.iter().find(|source| source.id == id);
     let there = found.is_some_and(|source| !source.is_unused());

@@ -359,9 +359,12 @@ pub(crate) fn from_catalogue(part: CatalogueEntry) -> Entry {
         },
         epoch: part.epoch,
         last_epoch: part.last_epoch,
-        damaged: part
-            .damaged
-            .then(|| corrupt("the shard's journal", "an earlier recovery found it corrupt")),
+        damaged: part.damaged.then(|| {
+            corrupt(
+                "the shard's journal",
+                "an earlier recovery found it corrupt",
+            )
+        }),
         only_hole: false,
     }
 }

@@ -195,7 +195,10 @@ impl Drop for Db {
         let db = self.tree.take();
         if self.is_broken() {
             // Closing waits for a thread that may be gone. The lock stays until the process ends.
-            tracing::warn!(path = self.path, "leaving the database open because sled panicked");
+            tracing::warn!(
+                path = self.path,
+                "leaving the database open because sled panicked"
+            );
             std::mem::forget(db);
         } else if !dropped(db) {
             tracing::warn!(

@@ -83,7 +83,9 @@ impl OfflineKv {
         let mut bytes = 0;
         let room = |error: VolumeError| {
             let scratch = scratch.display();
-            StoreError::Offline(format!("{dir}: failed to copy the database to {scratch}: {error}"))
+            StoreError::Offline(format!(
+                "{dir}: failed to copy the database to {scratch}: {error}"
+            ))
         };
         let copies = PosixVolume::existing(scratch).map_err(room)?;
         copies.create_dir_all(&dir).await.map_err(room)?;

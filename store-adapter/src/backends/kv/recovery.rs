@@ -358,7 +358,10 @@ impl Walk<'_> {
     }
 
     fn damaged(&self, db: &Db, offset: i64) -> StoreError {
-        db.damaged(format!("log {}: missing or invalid batch at offset {offset}", self.log))
+        db.damaged(format!(
+            "log {}: missing or invalid batch at offset {offset}",
+            self.log
+        ))
     }
 }
 

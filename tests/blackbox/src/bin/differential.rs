@@ -1,4 +1,4 @@
-//! Plays the scripts of the wire contract on Apache Kafka and on Fencepost and prints in what they
+//! Plays the wire protocol scripts on Apache Kafka and on Fencepost and prints in what they
 //! differ: `cargo run -p blackbox --bin differential [VECTOR]...`
 //!
 //! Needs Java and, for the first run, Maven. `FENCEPOST_BIN` names the gateway; without it one is

@@ -79,13 +79,13 @@ pub const KAFKA_APIS: [(i16, &str, i16, i16); 75] = [
     (92, "DeleteShareGroupOffsets", 0, 0),
 ];
 
-const QUOTAS: &str = "there are no quotas";
-const SASL: &str = "only plaintext listeners are served";
-const TOKENS: &str = "there are no delegation tokens";
-const DIRECTORIES: &str = "the volume is one directory";
-const QUORUM: &str = "there is no quorum: the volume decides";
-const SHARE: &str = "share groups are not served";
-const STREAMS: &str = "streams groups are not served";
+const QUOTAS: &str = "quotas are not supported";
+const SASL: &str = "only plaintext listeners are supported";
+const TOKENS: &str = "delegation tokens are not supported";
+const DIRECTORIES: &str = "there is only one data directory";
+const QUORUM: &str = "there is no KRaft quorum";
+const SHARE: &str = "share groups are not supported";
+const STREAMS: &str = "streams groups are not supported";
 const SCHEMA: &str = "the decoder has no newer schema";
 
 /// Keys that are not served, or not to Kafka's highest version, and why.

@@ -156,7 +156,7 @@ fn everything_that_is_wrong_is_said_at_once_with_what_is_allowed() {
 #[test]
 fn that_nothing_is_given_is_said() {
     let said = fencepost(&["check-config"]).ok();
-    assert_eq!(said, "no key is given: all are at their defaults\n");
+    assert_eq!(said, "no keys are set; all have their default values\n");
     let rows = fencepost(&["check-config", "--format", "json"]).rows();
     assert!(rows.is_empty());
 }
@@ -244,7 +244,7 @@ fn a_key_is_explained() {
     let of_topics = fencepost(&["config", "explain", "retention.ms"]);
     assert_eq!(of_topics.code, Some(2));
     assert!(
-        of_topics.err.contains("a config of topics"),
+        of_topics.err.contains("it is a topic config"),
         "{}",
         of_topics.err
     );
@@ -413,16 +413,16 @@ fn every_command_says_what_its_formats_have() {
         ),
         (
             &["group", "list"][..],
-            "protocolType: text",
+            "protocolType: string",
             "PROTOCOL-TYPE",
         ),
         (&["group", "describe", "g"][..], "lag: may be null", "LAG"),
+        (&["group", "delete", "g"][..], "deleted: boolean", "ERROR"),
         (
-            &["group", "delete", "g"][..],
-            "deleted: true or false",
-            "ERROR",
+            &["txn", "list"][..],
+            "transactionalId: string",
+            "COORDINATOR",
         ),
-        (&["txn", "list"][..], "transactionalId: text", "COORDINATOR"),
         (&["produce", "t"][..], "records: number", "LAST-OFFSET"),
     ] {
         let more = ["--bootstrap-server", &nobody, "--format", "help"];

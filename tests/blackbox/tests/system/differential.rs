@@ -1,4 +1,4 @@
-//! The scripts of the wire contract on Apache Kafka and on Fencepost: the differences are exactly
+//! The wire protocol scripts on Apache Kafka and on Fencepost: the differences are exactly
 //! those of `tests/differential/known.toml`. Needs Java and Maven.
 
 use blackbox::differential::{ALL, load, run};

@@ -289,5 +289,5 @@ async fn a_broker_whose_configs_do_not_apply_after_a_restart_keeps_all_records()
     unset(&mut client, "", min).await;
     assert!(!target.admin("/readyz").body.contains("configs:"));
     begins_at(&mut client, "kept", 4).await;
-    target.log_is_clean(&["a stored config of the broker is not in force"]);
+    target.log_is_clean(&["a stored broker config is invalid"]);
 }

@@ -85,7 +85,7 @@ async fn a_damaged_topic_file_takes_one_topic_offline() {
     assert!(deleted.to_string().contains(" 56 "), "{deleted}");
     let ready = target.admin("/readyz?verbose");
     assert_eq!(ready.status, 200, "{ready:?}");
-    let said = "[~]files degraded: 1 damaged, such as hurt/.topic-id.json";
+    let said = "[~]files degraded: 1 corrupt, including hurt/.topic-id.json";
     assert!(ready.body.contains(said), "{ready:?}");
     assert_eq!(counter(&target, "fencepost_damaged_files "), 1);
     target.gateway(|gateway, data_dir| {
@@ -490,11 +490,11 @@ async fn a_log_that_lost_its_end_is_reported() {
     assert!((1..40).contains(&end), "{end}");
     let missing = 40 - end;
     let ready = target.admin("/readyz").body;
-    let told = format!("lost acknowledged records at their end; {missing} of cut-0");
+    let told = format!("for example, cut-0 lost {missing} offsets");
     assert!(ready.contains(&told), "{ready}");
     target.gateway(|gateway, _| {
         let log = gateway.log().unwrap();
-        assert!(log.contains("acknowledged records are lost"), "{log}");
+        assert!(log.contains("acknowledged records are missing"), "{log}");
     });
 }
 

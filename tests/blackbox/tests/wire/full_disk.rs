@@ -192,7 +192,7 @@ async fn a_full_disk_is_shown_and_said_once() {
     let admin = |path: &str| get(&gateway.admin_address(), path);
     let shown = |full: bool| {
         let metric = format!("fencepost_disk_full {}\n", u8::from(full));
-        let degraded = admin("/readyz").body.contains("\ndisk: it is full");
+        let degraded = admin("/readyz").body.contains("\ndisk: the disk is full");
         admin("/metrics").body.contains(&metric) && degraded == full
     };
     let mut client = RawClient::connect(gateway.address()).await.unwrap();
@@ -222,7 +222,7 @@ async fn a_full_disk_is_shown_and_said_once() {
         let log = gateway.log().unwrap();
         let said = |what: &str| log.lines().filter(|line| line.contains(what)).count();
         assert_eq!(said("the disk is full"), round, "{log}");
-        assert_eq!(said("the disk has space again"), round, "{log}");
+        assert_eq!(said("disk space is available again"), round, "{log}");
         // Nothing is said for each of twenty refusals.
         let loud = |line: &&str| line.contains("ERROR") || line.contains("WARN");
         assert!(log.lines().filter(loud).count() < 10 * round, "{log}");
@@ -277,7 +277,7 @@ async fn waits_for_space(gateway: &mut Gateway, times: usize) -> String {
     }
 }
 
-const WAITS: &str = "the broker can't start without space";
+const WAITS: &str = "startup is waiting for free space";
 
 #[tokio::test]
 #[ignore = "stage full-disks: needs root"]

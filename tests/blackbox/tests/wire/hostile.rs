@@ -1,5 +1,5 @@
 //! Clients that are slow, many, large or in a hurry: what they cost is bounded, and the others do
-//! not notice. The bounds are those of `docs/hostile-clients.md`.
+//! not notice. The bounds are those of `docs/limits.md`.
 
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
@@ -246,7 +246,7 @@ async fn halves_of_requests_are_given_up_for_those_who_send_whole_ones() {
     let mut pace = tokio::time::interval(Duration::from_millis(50));
     let given_up = || {
         let log = target.gateway(|gateway, _| gateway.log().unwrap());
-        log.contains("a frame stalled, and others wait for its room")
+        log.contains("request is arriving too slowly and others need the memory")
     };
     // The first may be through before anybody is in their way.
     for offset in 0..2400 {

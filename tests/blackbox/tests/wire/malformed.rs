@@ -203,7 +203,7 @@ pub(crate) fn bounded(target: &Target, before: u64) {
     let after = target.process(|process| process.rss_peak_bytes().unwrap());
     if !on_kafka() {
         assert!(
-            after - before < GROWTH_MAX,
+            after.saturating_sub(before) < GROWTH_MAX,
             "memory went from {before} to {after}"
         );
     }

@@ -338,5 +338,5 @@ async fn a_file_that_is_cut_ends_the_connection_and_nothing_else() {
     let last = fetch_batch(&mut other, "cut", BATCHES - 1).await;
     assert!(all.ends_with(&last) && last.len() > 1_000_000);
     assert_eq!(produce(&mut other, "cut", plain(1)).await, (0, BATCHES));
-    target.log_is_clean(&["a stored batch is damaged"]);
+    target.log_is_clean(&["a stored batch is corrupt"]);
 }

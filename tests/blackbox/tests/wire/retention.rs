@@ -132,7 +132,7 @@ async fn a_topic_whose_configs_do_not_apply_after_a_restart_keeps_its_records() 
     assert!(!target.admin("/readyz").body.contains("configs:"));
     set(&mut client, "lags", "cleanup.policy", "delete").await;
     begins_at(&mut client, "lags", 4).await;
-    target.log_is_clean(&["a stored config of the topic is not in force"]);
+    target.log_is_clean(&["a stored topic config is invalid"]);
 }
 
 #[tokio::test]

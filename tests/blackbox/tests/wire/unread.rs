@@ -105,7 +105,7 @@ async fn who_hoards_answers_while_others_wait_is_closed() {
     let target = Target::start(&[("queued.max.response.bytes", "2097152")]);
     let mut client = filled(&target, "hoarded").await;
     let hoarders = hoarders(&target, "hoarded", 8).await;
-    let said = "answers are not read, and others wait for their room";
+    let said = "client is not reading responses and others need the memory";
     let closed = || {
         let log = target.gateway(|gateway, _| gateway.log().unwrap());
         log.lines().filter(|line| line.contains(said)).count()

@@ -159,10 +159,10 @@ async fn held_markers_keep_a_commit_prepared_until_they_are_released() {
     assert_eq!(lso["lastStableOffset"], 0);
     assert_eq!(lso["remedies"][0]["request"], "DELETE /api/v1/faults/1");
     // Who reads it finds the fault, and that it has to go.
-    let why = "its markers are held by fault 1, until it is released";
+    let why = "Fault 1 is holding the markers until it is released.";
     assert_eq!(one["next"]["text"], why);
     let summary = lso["summary"].as_str().unwrap();
-    assert!(summary.ends_with(&format!("; {why}.")), "{summary}");
+    assert!(summary.ends_with(&format!(". {why}")), "{summary}");
     let refused = site
         .post("/api/v1/transactions/held/abort", r#"{"reason":"x"}"#)
         .await;
@@ -175,12 +175,12 @@ async fn held_markers_keep_a_commit_prepared_until_they_are_released() {
     for _ in 0..3000 {
         let pass = site.post("/api/v1/reconcile/run", "{}").await.json();
         left = pass["unfinished"][0].clone();
-        if left["reason"] == "its markers are held by a fault" {
+        if left["reason"] == "an injected fault is holding the markers" {
             break;
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    assert_eq!(left["reason"], "its markers are held by a fault");
+    assert_eq!(left["reason"], "an injected fault is holding the markers");
     assert_eq!(left["transactionalId"], "held");
     let released = ask(
         &site.0.addresses().admin,

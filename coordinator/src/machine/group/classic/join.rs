@@ -150,7 +150,7 @@ impl ClassicGroup {
             // It has not received the answer: this is the same one again.
             ClassicState::CompletingRebalance if same => Staged::Now(Ok(self.joined(&id, leads))),
             // The leader may know of a change that no metadata shows.
-            ClassicState::Stable if leads => self.rejoin(&id, join, "the leader joins again", turn),
+            ClassicState::Stable if leads => self.rejoin(&id, join, "the leader rejoined", turn),
             ClassicState::Stable if same => Staged::Now(Ok(self.joined(&id, false))),
             ClassicState::CompletingRebalance | ClassicState::Stable => {
                 self.rejoin(&id, join, "a member's metadata changed", turn)
@@ -177,7 +177,7 @@ impl ClassicGroup {
         self.timers
             .set(key, turn.now.mono_ms, NEW_MEMBER_JOIN_TIMEOUT_MS);
         let reason = reason_told(join.reason.as_deref());
-        self.rebalance_or_complete(format!("a new member joins: {reason}"), turn);
+        self.rebalance_or_complete(format!("a new member joined: {reason}"), turn);
         Staged::Parked(token)
     }
 
@@ -246,7 +246,7 @@ impl ClassicGroup {
         }
         let token = self.park_join(new, join, turn);
         self.restart_session(new.as_str(), turn.now);
-        self.rebalance_or_complete("a static member came back".to_owned(), turn);
+        self.rebalance_or_complete("a static member rejoined".to_owned(), turn);
         Staged::Parked(token)
     }
 

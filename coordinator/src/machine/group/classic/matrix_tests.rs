@@ -90,21 +90,21 @@ type Act = Box<dyn Fn(&mut Scene) -> (String, Effects)>;
 /// A request, where its row comes from, and what it does.
 struct Request {
     name: &'static str,
-    source: &'static str,
+    rule: &'static str,
     act: Act,
 }
 
-fn joins(name: &'static str, source: &'static str, join: Join) -> Request {
+fn joins(name: &'static str, rule: &'static str, join: Join) -> Request {
     let act = move |scene: &mut Scene| {
         let (staged, effects) = scene.join(join.clone());
         (staged_join(&staged), effects)
     };
-    request(name, source, act)
+    request(name, rule, act)
 }
 
 fn syncs(
     name: &'static str,
-    source: &'static str,
+    rule: &'static str,
     sync: impl Fn(i32) -> Sync<'static> + 'static,
 ) -> Request {
     let act = move |scene: &mut Scene| {
@@ -116,19 +116,19 @@ fn syncs(
         };
         (reply, effects)
     };
-    request(name, source, act)
+    request(name, rule, act)
 }
 
 fn asks(
     name: &'static str,
-    source: &'static str,
+    rule: &'static str,
     ask: impl Fn(&mut Scene) -> Result<(), GroupError> + 'static,
 ) -> Request {
     let act = move |scene: &mut Scene| (outcome(ask(scene)), Effects::default());
-    request(name, source, act)
+    request(name, rule, act)
 }
 
-fn leaves(name: &'static str, source: &'static str, leaving: Leaving) -> Request {
+fn leaves(name: &'static str, rule: &'static str, leaving: Leaving) -> Request {
     let act = move |scene: &mut Scene| {
         let leaving = std::slice::from_ref(&leaving);
         let (reply, effects) = scene.group.leave(&scene.config, leaving, scene.now);
@@ -141,23 +141,23 @@ fn leaves(name: &'static str, source: &'static str, leaving: Leaving) -> Request
         };
         (reply, effects)
     };
-    request(name, source, act)
+    request(name, rule, act)
 }
 
-fn waits(name: &'static str, source: &'static str, ms: u64) -> Request {
-    request(name, source, move |scene: &mut Scene| {
+fn waits(name: &'static str, rule: &'static str, ms: u64) -> Request {
+    request(name, rule, move |scene: &mut Scene| {
         ("-".to_owned(), scene.pass(ms))
     })
 }
 
 fn request(
     name: &'static str,
-    source: &'static str,
+    rule: &'static str,
     act: impl Fn(&mut Scene) -> (String, Effects) + 'static,
 ) -> Request {
     Request {
         name,
-        source,
+        rule,
         act: Box::new(act),
     }
 }
@@ -177,12 +177,12 @@ fn join_requests() -> Vec<Request> {
         ..member("")
     };
     vec![
-        joins("Join v9 \"\"", "Join v4+ dynamic; G01", member("")),
-        joins("Join v2 \"\"", "Join v0-3 dynamic; G02", v2(member(""))),
-        joins("Join unknown id", "Join id unknown; G04", member("x")),
+        joins("Join v9 \"\"", "Join v4+ dynamic", member("")),
+        joins("Join v2 \"\"", "Join v0-3 dynamic", v2(member(""))),
+        joins("Join unknown id", "Join id unknown", member("x")),
         joins(
             "Join only sticky",
-            "Join no common protocol; G05",
+            "Join no common protocol",
             with(member(""), &["sticky"]),
         ),
         joins(
@@ -199,11 +199,7 @@ fn join_requests() -> Vec<Request> {
             with(member("c-2"), &["range"]),
         ),
         joins("Join static new", "Join static with \"\"", fixed("", "j")),
-        joins(
-            "Join v9 static i \"\"",
-            "Join static known; G08",
-            fixed("", "i"),
-        ),
+        joins("Join v9 static i \"\"", "Join static known", fixed("", "i")),
         joins(
             "Join v8 static i \"\"",
             "Join static known, v<9",
@@ -268,11 +264,11 @@ fn member_requests() -> Vec<Request> {
         }
     };
     vec![
-        asks("Heartbeat c-2", "Heartbeat; G07", beat("c-2", None, 0)),
+        asks("Heartbeat c-2", "Heartbeat", beat("c-2", None, 0)),
         asks("Heartbeat unknown id", "Heartbeat 25", beat("x", None, 0)),
         asks(
             "Heartbeat c-2 as static i",
-            "Heartbeat 82; G08",
+            "Heartbeat 82",
             beat("c-2", Some("i"), 0),
         ),
         asks(
@@ -314,11 +310,7 @@ fn other_requests() -> Vec<Request> {
         }
     };
     vec![
-        asks(
-            "Commit c-2",
-            "OffsetCommit 27; G07",
-            commit("c-2", None, None),
-        ),
+        asks("Commit c-2", "OffsetCommit 27", commit("c-2", None, None)),
         asks(
             "Commit c-2, generation 9",
             "OffsetCommit 22",
@@ -336,34 +328,28 @@ fn other_requests() -> Vec<Request> {
         ),
         asks(
             "Commit generation -1",
-            "OffsetCommit gen<0; G10",
+            "OffsetCommit gen<0",
             commit("", None, Some(-1)),
         ),
-        asks("TxnCommit c-2", "TxnOffsetCommit; T58", txn("c-2", None)),
+        asks("TxnCommit c-2", "TxnOffsetCommit", txn("c-2", None)),
         asks(
             "TxnCommit c-2, generation 9",
-            "TxnOffsetCommit 22; T56",
+            "TxnOffsetCommit 22",
             txn("c-2", Some(9)),
         ),
-        asks(
-            "TxnCommit unknown id",
-            "TxnOffsetCommit 25; T56",
-            txn("x", None),
-        ),
+        asks("TxnCommit unknown id", "TxnOffsetCommit 25", txn("x", None)),
         asks(
             "TxnCommit generation -1",
-            "TxnOffsetCommit; T59",
+            "TxnOffsetCommit",
             txn("", Some(-1)),
         ),
-        asks("Delete", "DeleteGroups; G11", |scene| {
-            scene.group.can_delete()
-        }),
+        asks("Delete", "DeleteGroups", |scene| scene.group.can_delete()),
         asks("DeleteOffsets", "OffsetDelete", |scene| {
             scene.group.can_delete_offsets()
         }),
         waits("3 s pass", "Join initial delay", 3_000),
         waits("10 s pass", "timers: session", 10_000),
-        waits("60 s pass", "timers: rebalance, sync; G13", 60_000),
+        waits("60 s pass", "timers: rebalance, sync", 60_000),
         waits("300 s pass", "timers: new member", 300_000),
     ]
 }
@@ -460,7 +446,7 @@ fn next_state(scene: &Scene) -> String {
 fn the_matrix_is_as_written() {
     let mut text = String::from(
         "Classic groups: state x request -> reply, next state, effects.\n\
-         Sources are rows of the group coordinator's contract and its vectors (G, T). Numbers are\n\
+         The rule that a request exercises is given in parentheses. Numbers are\n\
          Kafka's codes; #n is a request that waits. Written by a test: UPDATE_GOLDEN=1.\n",
     );
     for (name, scene) in states() {
@@ -476,7 +462,7 @@ fn the_matrix_is_as_written() {
                 request.name,
                 next_state(&scene),
                 effects_text(&effects),
-                request.source
+                request.rule
             )
             .unwrap();
         }

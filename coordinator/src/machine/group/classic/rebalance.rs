@@ -220,7 +220,7 @@ impl ClassicGroup {
         self.remove(id.as_str(), turn);
         turn.fact(Fact::Removed {
             member: id.clone(),
-            reason: "its session timed out".to_owned(),
+            reason: "the member's session timed out".to_owned(),
         });
         if self.state == ClassicState::PreparingRebalance {
             self.maybe_complete_any_join(turn);

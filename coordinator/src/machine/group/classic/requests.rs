@@ -193,7 +193,7 @@ impl ClassicGroup {
         let reason = reason_told(leaving.reason.as_deref());
         turn.fact(Fact::Removed {
             member: id,
-            reason: format!("it left: {reason}"),
+            reason: format!("the member left the group: {reason}"),
         });
         Ok(())
     }

@@ -69,9 +69,9 @@ impl VolumeQueueFiles {
             Ok(bytes) => bytes,
             Err(VolumeError::NotFound { .. }) => return Ok(Found::Nothing),
             Err(VolumeError::TooLarge { len, .. }) => {
-                self.files.damaged(path, format!(
-                    "the file is too large ({len} bytes)"
-                ), None).await;
+                self.files
+                    .damaged(path, format!("the file is too large ({len} bytes)"), None)
+                    .await;
                 return Ok(Found::Damaged);
             }
             Err(error) => return Err(error),

@@ -49,7 +49,9 @@ pub(crate) async fn get(address: &str, path: &str, patience: Duration) -> Result
 }
 
 async fn ask(address: &str, path: &str) -> Result<Answer, Failure> {
-    let failed = |why: &dyn std::fmt::Display| Failure::Unreachable(format!("{address}: {why}"));
+    let failed = |why: &dyn std::fmt::Display| {
+        Failure::Unreachable(format!("failed to reach the admin port {address}: {why}"))
+    };
     let stream = TcpStream::connect(address).await;
     let stream = stream.map_err(|error| failed(&error))?;
     let request = Request::get(path)

@@ -314,10 +314,16 @@ fn look_at_topics(metadata: &MetadataResponse, findings: &mut Findings) {
     if ill.is_empty() {
         findings.ok(
             "topics",
-            format!("{} found; every partition has a leader", metadata.topics.len()),
+            format!(
+                "{} found; every partition has a leader",
+                metadata.topics.len()
+            ),
         );
     } else {
-        let found = format!("topics with an error or without a leader: {}", ill.join(", "));
+        let found = format!(
+            "topics with an error or without a leader: {}",
+            ill.join(", ")
+        );
         let advice = "run `fencepost topic partitions` and `fencepost health --ready`";
         findings.put("topics", State::Degraded, found, Some(advice));
     }

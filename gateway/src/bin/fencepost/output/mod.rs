@@ -99,25 +99,21 @@ pub(crate) fn check(code: i16, what: impl FnOnce() -> String) -> Result<(), Fail
     match ResponseError::try_from_code(code) {
         None => Ok(()),
         Some(error) => {
-            let name = error_name(error);
-            Err(Failure::Refused(format!("{}: {name} ({code})", what())))
+            let name = gateway::metrics::error_name(code);
+            let advice = match error {
+                ResponseError::UnknownTopicOrPartition => "; see `fencepost topic list`",
+                ResponseError::TransactionalIdNotFound => "; see `fencepost txn list`",
+                ResponseError::InvalidTopicException => {
+                    "; a name has 1 to 249 letters, digits, '.', '_' or '-'"
+                }
+                _ => "",
+            };
+            Err(Failure::Refused(format!(
+                "{}: {name} ({code}){advice}",
+                what()
+            )))
         }
     }
-}
-
-/// Kafka's name for an error, such as `UNKNOWN_MEMBER_ID`.
-fn error_name(error: ResponseError) -> String {
-    if matches!(error, ResponseError::Unknown(_)) {
-        return "unknown error code".to_owned();
-    }
-    let mut name = String::new();
-    for c in error.to_string().chars() {
-        if c.is_ascii_uppercase() && !name.is_empty() {
-            name.push('_');
-        }
-        name.push(c.to_ascii_uppercase());
-    }
-    name
 }
 
 /// The same with what the broker says about it.
@@ -128,7 +124,12 @@ pub(crate) fn check_said(
 ) -> Result<(), Failure> {
     let said = message.map(StrBytes::as_str).unwrap_or_default();
     check(code, what).map_err(|failure| match failure {
-        Failure::Refused(text) if !said.is_empty() => Failure::Refused(format!("{text}: {said}")),
+        // The broker's own words replace the general advice. A single word repeats the code.
+        Failure::Refused(text) if said.contains(' ') => {
+            let end = format!("({code})");
+            let head = text.rsplit_once(&end).map_or(&*text, |(head, _)| head);
+            Failure::Refused(format!("{head}{end}: {said}"))
+        }
         other => other,
     })
 }
@@ -436,6 +437,6 @@ mod tests {
         let refused = check(25, || "group g".to_owned()).unwrap_err();
         assert_eq!(refused.to_string(), "group g: UNKNOWN_MEMBER_ID (25)");
         let unknown = check(9999, || "group g".to_owned()).unwrap_err();
-        assert_eq!(unknown.to_string(), "group g: unknown error code (9999)");
+        assert_eq!(unknown.to_string(), "group g: UNKNOWN (9999)");
     }
 }

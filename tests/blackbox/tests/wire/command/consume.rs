@@ -107,8 +107,8 @@ async fn reading_starts_and_stops_where_it_was_told() {
     all.sort_unstable();
     assert_eq!(all, [0, 1, 2, 3, 4, 5, 10, 11, 12]);
     for (args, says) in [
-        (&["cli-spans", "-p", "0", "-o", "7"][..], "it has 0 to 6"),
-        (&["cli-spans", "-p", "2", "-e"], "it has 0 to 1"),
+        (&["cli-spans", "-p", "0", "-o", "7"][..], "which has 0 to 6"),
+        (&["cli-spans", "-p", "2", "-e"], "are 0 to 1"),
         (&["cli-nowhere", "-e"], "(3)"),
     ] {
         let complaint = fencepost(&target, "consume", args).await.failed(1);
@@ -285,7 +285,7 @@ async fn a_reader_that_the_log_left_behind_says_what_there_is() {
     while !line(&mut printed).is_empty() {}
     let complaint = ended(child).await.failed(1);
     assert!(
-        complaint.contains("it has 2000 to 2000"),
+        complaint.contains("which has 2000 to 2000"),
         "consume said: {complaint}"
     );
 }

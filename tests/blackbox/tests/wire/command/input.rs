@@ -54,7 +54,7 @@ async fn a_plan_is_applied_whole_or_not_at_all() {
     ] {
         let said = reset(content).await;
         assert_eq!(
-            said.err.contains("99999 is outside rs-0"),
+            said.err.contains("99999 is out of range for rs-0"),
             offset == 9,
             "{said:?}"
         );

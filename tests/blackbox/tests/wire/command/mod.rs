@@ -148,7 +148,7 @@ async fn wrong_arguments_are_named_with_what_is_allowed() {
         (&["topic", "alter", "t"], "--partitions"),
         (
             &["topic", "delete-records", "t", "--before", "-2"],
-            "or end",
+            "or 'end'",
         ),
         (
             &["topic", "delete-records", "t", "--before", "1"],
@@ -160,7 +160,7 @@ async fn wrong_arguments_are_named_with_what_is_allowed() {
         (&["consume", "t", "-D", "\\q"], "\\xNN"),
         (&["consume", "t", "-o", "1", "-o", "2"], "e@MS"),
         (&["consume", "t", "--isolation", "x"], "read_committed"),
-        (&["produce", "t", "-K", ""], "one byte"),
+        (&["produce", "t", "-K", ""], "must not be empty"),
         (&["produce", "t", "--txn-timeout", "5"], "--txn"),
         (&["produce", "t", "-l", "/no/such/file"], "/no/such/file"),
     ] {

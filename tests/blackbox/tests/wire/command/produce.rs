@@ -94,7 +94,7 @@ async fn records_of_a_key_go_where_kafkas_producer_puts_them() {
     let complaint = produce(&target, &["cli-keys", "-p", "5"], "x\n")
         .await
         .failed(1);
-    assert!(complaint.contains("it has 0 to 4"), "{complaint}");
+    assert!(complaint.contains("are 0 to 4"), "{complaint}");
 }
 
 #[tokio::test]
@@ -121,10 +121,7 @@ async fn batches_that_a_topic_does_not_take_are_halved_and_single_records_refuse
     assert_eq!(said.code, Some(1));
     let complaint = &said.err;
     assert!(complaint.contains("(10)") && complaint.contains("record 2 was not written"));
-    assert!(
-        complaint.contains("1 records are acknowledged"),
-        "{complaint}"
-    );
+    assert!(complaint.contains("records acknowledged: 1"), "{complaint}");
     assert!(
         said.out.contains("cli-small  0          1 "),
         "{}",
@@ -160,7 +157,7 @@ async fn a_transaction_is_committed_at_the_end_or_aborted() {
     let input = format!("a:5\na:{}\n", "z".repeat(2_000));
     let complaint = produce(&target, &args, &input).await.failed(1);
     assert!(
-        complaint.contains("(10)") && complaint.contains("is aborted"),
+        complaint.contains("(10)") && complaint.contains("was aborted"),
         "{complaint}"
     );
     assert_eq!(read(&target, &["cli-whole", "-e"]).await.lines().count(), 4);
@@ -184,7 +181,7 @@ async fn a_transaction_is_committed_at_the_end_or_aborted() {
     let stdin = child.stdin.take();
     let complaint = ended(child).await.failed(1);
     drop(stdin);
-    assert!(complaint.contains("is aborted"), "{complaint}");
+    assert!(complaint.contains("was aborted"), "{complaint}");
     assert_eq!(read(&target, &["cli-whole", "-e"]).await.lines().count(), 4);
 
     let nothing = produce(&target, &["cli-whole", "--txn", "cli-none", "-q"], "").await;
@@ -272,13 +269,8 @@ async fn a_broker_that_dies_makes_it_fail_and_one_that_comes_back_does_not() {
         said.err.contains(record) && said.err.contains(acknowledged)
     };
     assert!(
-        says(
-            "record 2 may have been written",
-            "1 records are acknowledged"
-        ) || says(
-            "record 1 may have been written",
-            "0 records are acknowledged"
-        ),
+        says("record 2 may have been written", "records acknowledged: 1")
+            || says("record 1 may have been written", "records acknowledged: 0"),
         "{}",
         said.err
     );

@@ -186,7 +186,7 @@ async fn a_decision_that_one_partition_holds_up_after_a_restart_says_so() {
         gateway.restart().unwrap();
     });
     let mut client = connect(&held.0, "one").await;
-    let why = "it is not carried out: one-a-0 has no leader that is known; what fails";
+    let why = "Failed to complete the transaction: partition one-a-0 has no known leader.";
     let mut pace = tokio::time::interval(Duration::from_millis(50));
     let mut told = (0, String::new());
     for _ in 0..1200 {
@@ -202,7 +202,7 @@ async fn a_decision_that_one_partition_holds_up_after_a_restart_says_so() {
     assert!(told.0 == 2 && told.1.contains(why), "{told:?}");
     let pass = held.0.admin_call("POST", "/api/v1/reconcile/run", "{}").1;
     assert!(
-        pass.contains("\"reason\":\"one-a-0 has no leader"),
+        pass.contains("\"reason\":\"partition one-a-0 has no known leader"),
         "{pass}"
     );
     let shown = describe(&mut client, "one").await;

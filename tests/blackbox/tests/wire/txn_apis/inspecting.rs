@@ -162,6 +162,6 @@ async fn what_changes_nothing_is_not_logged_as_a_change() {
             break;
         }
     }
-    let changed = logged("a request changed something");
-    assert_eq!((changed, logged("a request changed nothing")), (1, 3));
+    let changed = logged("admin request changed state");
+    assert_eq!((changed, logged("admin request made no change")), (1, 3));
 }

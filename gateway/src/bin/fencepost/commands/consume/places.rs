@@ -180,7 +180,7 @@ fn range(
 /// Why an offset can't be read.
 pub(super) fn outside(place: &Place, offset: i64, start: i64, end: i64) -> String {
     let (topic, partition) = place;
-    format!("offset {offset} is out of range for {topic}-{partition}: must be {start} to {end}")
+    format!("offset {offset} is out of range for {topic}-{partition}, which has {start} to {end}")
 }
 
 #[cfg(test)]

@@ -372,13 +372,13 @@ impl Run<'_> {
                 };
                 let record = unacked.record;
                 let said = format!(
-                    "{}; record {record} {written}; {acked} records were acknowledged",
+                    "{}; record {record} {written}; records acknowledged: {acked}",
                     unacked.why
                 );
                 (unacked.why, said)
             }
             Broken::Input(why) => {
-                let said = format!("{why}; the {acked} earlier records were acknowledged");
+                let said = format!("{why}; earlier records acknowledged: {acked}");
                 (Failure::Usage(String::new()), said)
             }
             Broken::Interrupted => (Failure::Refused(String::new()), "interrupted".to_owned()),

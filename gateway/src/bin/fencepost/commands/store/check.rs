@@ -101,6 +101,9 @@ impl Check {
                 } else {
                     ", every byte read\n"
                 });
+                if outcome.findings.is_empty() {
+                    text.push_str("no problems found\n");
+                }
                 for one in &outcome.findings {
                     // Writing to a string does not fail.
                     writeln!(text, "{}: {}", one.path, one.what).unwrap_or_default();
