@@ -219,7 +219,7 @@ impl Abort {
             && let Some(owner) = ongoing(client, producer, (&self.topic, self.partition)).await?
         {
             owner.run(client).await?;
-            complain("the transaction was ongoing; fenced its producer and aborted all of it");
+            complain(&"the transaction was ongoing; fenced its producer and aborted all of it");
             return Ok((aborted, 0));
         }
         let topic = WritableTxnMarkerTopic::default()
@@ -242,8 +242,8 @@ impl Abort {
     /// The transaction that the arguments name.
     async fn named(&self, client: &mut Client, leader: &str) -> Result<Aborted, Failure> {
         let place = (self.topic.clone(), self.partition);
-        let (producer_id, producer_epoch, coordinator_epoch) = match self.start_offset {
-            Some(start) => {
+        let (producer_id, producer_epoch, coordinator_epoch) =
+            if let Some(start) = self.start_offset {
                 let open = producers(client, leader, &place).await?;
                 let mut open = open.iter();
                 let begun = open.find(|one| one.current_transaction_start_offset == Some(start));
@@ -256,19 +256,15 @@ impl Abort {
                 let epoch = i16::try_from(begun.producer_epoch);
                 let epoch = epoch.map_err(|error| Failure::Refused(error.to_string()))?;
                 (begun.producer_id, epoch, begun.coordinator_epoch())
-            }
-            None => match (
-                self.producer_id,
-                self.producer_epoch,
-                self.coordinator_epoch,
-            ) {
-                (Some(id), Some(epoch), Some(coordinator)) => (id, epoch, coordinator.max(0)),
-                _ => {
-                    let why = "--start-offset or --producer-id is required";
-                    return Err(Failure::Usage(why.to_owned()));
-                }
-            },
-        };
+            } else {
+                let named = self
+                    .producer_id
+                    .zip(self.producer_epoch)
+                    .zip(self.coordinator_epoch);
+                let why = "--start-offset or --producer-id is required";
+                let ((id, epoch), coordinator) = named.ok_or(Failure::Usage(why.to_owned()))?;
+                (id, epoch, coordinator.max(0))
+            };
         Ok(Aborted {
             topic: place.0,
             partition: place.1,
