@@ -49,11 +49,15 @@ pub struct LeaderEpoch(pub u32);
 pub struct ShardId(pub u32);
 
 /// A producer id (KIP-98). -1 means none.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
+)]
 pub struct ProducerId(pub i64);
 
 /// A producer's epoch: 0 to 32767, -1 means none.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
+)]
 pub struct ProducerEpoch(pub i16);
 
 /// A batch sequence number: 0 to 2^31-1, then 0 again. -1 means none.

@@ -334,6 +334,14 @@ pub trait LogStore: Send + Sync + Debug + 'static {
     /// A claim by a higher owner is [`StoreError::Fenced`].
     fn open_shard(&self, shard: ShardId, owner: OwnerEpoch) -> StoreFuture<'_, ShardInfo>;
 
+    /// Commits what is queued for a shard and forgets it, because another broker is taking it over.
+    /// It may be opened again later. The default keeps the shard open, which is safe: the new
+    /// owner's claim fences it.
+    fn close_shard(&self, shard: ShardId) -> StoreFuture<'_, ()> {
+        let _ = shard;
+        Box::pin(std::future::ready(Ok(())))
+    }
+
     /// Why an opened shard serves nothing, if it does not; without I/O.
     ///
     /// # Errors

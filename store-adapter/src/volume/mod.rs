@@ -166,6 +166,10 @@ pub trait VolumeFile: Send + Sync + Debug {
     fn occupy(&self, len: u64) -> VolumeFuture<'_, ()> {
         self.allocate(len)
     }
+    /// Allows only the file's owner to read and write it, where the volume has permissions.
+    fn make_private(&self) -> VolumeFuture<'_, ()> {
+        Box::pin(std::future::ready(Ok(())))
+    }
     /// The file's length in bytes.
     fn size(&self) -> VolumeFuture<'_, u64>;
     /// A part of the file that can be sent without reading it; without I/O. `None` where the system

@@ -369,6 +369,13 @@ impl VolumeFile for PosixFile {
         })
     }
 
+    fn make_private(&self) -> VolumeFuture<'_, ()> {
+        blocking(move || {
+            let changed = rustix::fs::fchmod(&self.file.fd, Mode::RUSR | Mode::WUSR);
+            changed.map_err(|errno| error(&self.path, "change permissions", errno))
+        })
+    }
+
     fn size(&self) -> VolumeFuture<'_, u64> {
         blocking(move || self.len())
     }

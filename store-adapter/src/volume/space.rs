@@ -381,6 +381,9 @@ impl VolumeFile for WatchedFile {
     fn allocate(&self, len: u64) -> VolumeFuture<'_, ()> {
         self.inner.allocate(len)
     }
+    fn make_private(&self) -> VolumeFuture<'_, ()> {
+        self.inner.make_private()
+    }
     fn size(&self) -> VolumeFuture<'_, u64> {
         self.inner.size()
     }

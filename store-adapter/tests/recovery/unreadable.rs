@@ -87,6 +87,34 @@ async fn a_read_that_fails_is_counted_and_may_go_better_later() {
     assert!(counters.damaged_files().is_empty());
 }
 
+/// While it is set, every handle is stale. Opening a file clears it.
+#[derive(Debug, Default)]
+struct Stale(Unreadable);
+
+impl StepHook for Stale {
+    fn before(&self, step: &Step) -> BoxFuture<'static, StepOutcome> {
+        self.0
+            .0
+            .fetch_and(step.op != StepOp::Open, Ordering::SeqCst);
+        self.0.before(step)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stale_handle_is_replaced() {
+    let stale = Arc::new(Stale::default());
+    let mount = written()
+        .await
+        .0
+        .mount(Arc::clone(&stale) as Arc<dyn StepHook>, None);
+    let (store, _) = store(&mount);
+    open(&store, 2).await.unwrap();
+    store.read(log(0), 0, 1, i64::MAX).await.unwrap();
+    stale.0.0.store(true, Ordering::SeqCst);
+    store.read(log(0), 0, 1, i64::MAX).await.unwrap_err();
+    assert_eq!(store.read(log(0), 0, 1, i64::MAX).await.unwrap().len(), 1);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_file_that_is_gone_is_damage_with_its_path() {
     let (volume, first) = written().await;

@@ -64,6 +64,7 @@ impl Failing {
 /// has to be there: one that nothing needs is forgotten before it is removed.
 pub(crate) async fn read_error(files: &Files, file: FileId, error: &VolumeError) -> StoreError {
     let unavailable = StoreError::Unavailable(error.to_string());
+    files.drop_handle(file);
     let Some(failing) = &files.failing else {
         return unavailable;
     };

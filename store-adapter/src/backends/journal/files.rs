@@ -303,6 +303,11 @@ impl Files {
         }
     }
 
+    /// Makes the next read open the file again. On NFS a handle can stay stale for good.
+    pub(crate) fn drop_handle(&self, id: FileId) {
+        self.open.lock().remove(id);
+    }
+
     /// Whether `id` is a closed file that is there.
     pub(crate) fn has(&self, id: FileId) -> bool {
         self.closed.lock().contains_key(&id)

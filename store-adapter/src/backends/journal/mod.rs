@@ -10,7 +10,7 @@
 //! |---|---|
 //! | entry points | `store`, `offline` |
 //! | format | `file`, `frame`, `payload`, `seals`, `newest` |
-//! | writing | `queue`, `writer`, `round`, `roll`, `room`, `shard`, `table`, `keeper` |
+//! | writing | `queue`, `writer`, `round`, `roll`, `room`, `shard`, `shard_task`, `table`, `keeper` |
 //! | reading | `reader`, `files`, `opened`, `extents`, `walk`, `ahead`, `through`, `pieces`, `failing` |
 //! | recovery | `recovery`, `sources`, `base`, `read`, `scan`, `index`, `sled_index` |
 //! | reclaiming space | `garbage`, `rewrite`, `copying`, `join`, `windows`, `left_alone` |
@@ -48,6 +48,7 @@ mod round;
 mod scan;
 mod seals;
 mod shard;
+mod shard_task;
 mod sift;
 mod sifter;
 #[cfg(feature = "sled")]

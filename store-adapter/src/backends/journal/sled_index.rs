@@ -38,6 +38,8 @@ enum Unopened {
 /// An index in a local directory.
 #[derive(Debug)]
 pub struct SledIndex {
+    /// Shards open at the same time, and only the first may take the lock file.
+    opening: tokio::sync::Mutex<()>,
     env: Env,
     dir: PathBuf,
     open: Mutex<Option<Open>>,
@@ -72,6 +74,7 @@ impl SledIndex {
     /// [`IndexStore::open`].
     pub fn new(env: Env, dir: impl Into<PathBuf>) -> Self {
         Self {
+            opening: tokio::sync::Mutex::default(),
             env,
             dir: dir.into(),
             open: Mutex::new(None),
@@ -81,6 +84,7 @@ impl SledIndex {
     /// Opens it, waiting a few seconds for a lock that a dying process still has. A database that
     /// sled can't open is set aside.
     async fn open_once(&self) -> Result<(), IndexError> {
+        let _one_at_a_time = self.opening.lock().await;
         if self.open.lock().is_some() {
             return Ok(());
         }

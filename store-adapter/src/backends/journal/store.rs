@@ -16,10 +16,10 @@ use super::files::{Files, shard_dir};
 use super::index::IndexStore;
 use super::queue::{Command, Queue, Reply};
 use super::reader::{self, Range};
-use super::recovery::{self, Request};
 use super::shard::{Log, Registry, Shard};
+use super::shard_task::run_shard;
 use super::through;
-use super::writer::{Parts, Writer};
+use super::writer::Parts;
 use super::{JournalConfig, keeper};
 use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
 use crate::runtime::{BoxFuture, Env};
@@ -46,8 +46,8 @@ pub struct JournalStore {
     files: Arc<Files>,
     registry: Arc<Registry>,
     shards: RwLock<BTreeMap<ShardId, Arc<Shard>>>,
-    /// Writers that run or ran, one per shard; the lock makes opening and closing take turns.
-    tasks: tokio::sync::Mutex<BTreeMap<ShardId, Task>>,
+    /// Each shard's writer, if it runs or ran. Opening and closing a shard take turns at its lock.
+    tasks: Mutex<BTreeMap<ShardId, Arc<tokio::sync::Mutex<Option<Task>>>>>,
     known: Arc<Mutex<BTreeMap<FileId, u64>>>,
     readers: Vec<mpsc::Sender<reader::Job>>,
     next_reader: AtomicUsize,
@@ -89,7 +89,7 @@ impl JournalStore {
             files,
             registry: Arc::default(),
             shards: RwLock::default(),
-            tasks: tokio::sync::Mutex::default(),
+            tasks: Mutex::default(),
             known: Arc::default(),
             readers,
             next_reader: AtomicUsize::new(0),
@@ -161,12 +161,13 @@ impl JournalStore {
     }
 
     async fn open(&self, id: ShardId, owner: OwnerEpoch) -> Result<ShardInfo, StoreError> {
-        let mut tasks = self.tasks.lock().await;
+        let turn = Arc::clone(self.tasks.lock().entry(id).or_default());
+        let mut writer = turn.lock().await;
         let ready = self.files.local().open().await;
         ready.map_err(|error| StoreError::Offline(error.to_string()))?;
         // Until the logs are known again, nobody may take them for gone.
         let before = self.shards.write().insert(id, Shard::being_opened(id));
-        if let Some(task) = tasks.remove(&id) {
+        if let Some(task) = writer.take() {
             self.end(id, before, task).await;
         }
         let shard = Arc::new(Shard {
@@ -195,7 +196,7 @@ impl JournalStore {
         let task = run_shard(parts, owned, Arc::clone(&shard), owner, opened);
         let name = format!("journal-{}", id.0);
         let task = self.env.runtime.spawn_io(&name, Box::pin(task));
-        tasks.insert(id, Task(task));
+        *writer = Some(Task(task));
         let outcome = outcome.await;
         // Also after a failure: its queue says why.
         self.shards.write().insert(id, shard);
@@ -214,11 +215,20 @@ impl JournalStore {
         self.files.remove_shard(id);
     }
 
-    async fn close_all(&self) -> Result<(), StoreError> {
-        let mut tasks = self.tasks.lock().await;
-        while let Some((id, task)) = tasks.pop_first() {
-            let shard = self.shards.write().remove(&id);
+    async fn close_one(&self, id: ShardId) -> Result<(), StoreError> {
+        let turn = Arc::clone(self.tasks.lock().entry(id).or_default());
+        let mut writer = turn.lock().await;
+        let shard = self.shards.write().remove(&id);
+        if let Some(task) = writer.take() {
             self.end(id, shard, task).await;
+        }
+        Ok(())
+    }
+
+    async fn close_all(&self) -> Result<(), StoreError> {
+        let ids: Vec<ShardId> = self.tasks.lock().keys().copied().collect();
+        for id in ids {
+            self.close_one(id).await?;
         }
         Ok(())
     }
@@ -256,51 +266,6 @@ fn not_open(shard: ShardId) -> StoreError {
     StoreError::Offline(format!("{}: the shard is not open", shard_dir(shard)))
 }
 
-/// Opens a shard, says how that went, and writes it until it is closed.
-async fn run_shard(
-    mut parts: Parts,
-    owned: OwnedFiles,
-    shard: Arc<Shard>,
-    owner: OwnerEpoch,
-    opened: Reply<ShardInfo>,
-) {
-    parts.fit_files_to_volume().await;
-    let known = parts.known.lock().clone();
-    let (runtime, rewriter_of) = (Arc::clone(&parts.env.runtime), shard.id);
-    let request = Request {
-        files: &parts.files,
-        owned: &owned,
-        broker: parts.config.broker,
-        shard: shard.id,
-        owner,
-        known: &known,
-        flush: parts.config.flush,
-    };
-    match recovery::open(&request).await {
-        Ok(mut state) => {
-            let dead = std::mem::take(&mut state.dead);
-            let info = state.info.clone();
-            // Those of files that are gone are of no more use.
-            let there = |id: &FileId| id.shard != shard.id || parts.files.has(*id);
-            parts.known.lock().retain(|id, _| there(id));
-            let writer = Writer::new(parts, shard, state);
-            super::queue::answer(opened, Ok(info));
-            let garbage = Arc::clone(&writer.garbage);
-            let rewriter = Box::pin(writer.rewriter().run());
-            let name = format!("journal-space-{}", rewriter_of.0);
-            let rewriting = runtime.spawn_io(&name, rewriter);
-            writer.run(dead).await;
-            // Whoever opens the shard next finds nothing of it under way.
-            garbage.ended.cancel();
-            rewriting.await;
-        }
-        Err(error) => {
-            shard.queue.close(&error);
-            super::queue::answer(opened, Err(error));
-        }
-    }
-}
-
 impl Drop for JournalStore {
     fn drop(&mut self) {
         for shard in self.shards.get_mut().values() {
@@ -323,6 +288,10 @@ impl LogStore for JournalStore {
 
     fn open_shard(&self, shard: ShardId, owner: OwnerEpoch) -> StoreFuture<'_, ShardInfo> {
         Box::pin(self.open(shard, owner))
+    }
+
+    fn close_shard(&self, shard: ShardId) -> StoreFuture<'_, ()> {
+        Box::pin(self.close_one(shard))
     }
 
     fn check_shard(&self, shard: ShardId) -> Result<(), StoreError> {

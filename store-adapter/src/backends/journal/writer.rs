@@ -298,11 +298,12 @@ impl Writer {
             StoreError::Fenced => StoreError::Fenced,
             other => StoreError::Offline(other.to_string()),
         };
-        tracing::warn!(
-            shard = self.shard.id.0,
-            %error,
-            "closing the shard: ownership check failed"
-        );
+        let shard = self.shard.id.0;
+        if fenced {
+            tracing::info!(shard, "closing the shard: it has a new owner");
+        } else {
+            tracing::warn!(shard, %error, "closing the shard: ownership check failed");
+        }
         self.shard.queue.close(&shard_error);
         for pending in pending {
             pending.fail(if written {

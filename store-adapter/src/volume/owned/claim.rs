@@ -97,7 +97,9 @@ impl Claim {
     /// `Stale` when another epoch owns it, `NotApplied` when that could not be found out.
     pub async fn check(&self) -> Result<(), OwnedError> {
         match self.files.present_owner(self.area).await? {
-            Some(owner) if owner.epoch == self.owner.epoch => Ok(()),
+            Some(owner) if (owner.epoch, owner.broker) == (self.epoch(), self.owner.broker) => {
+                Ok(())
+            }
             Some(_) => Err(OwnedError::Stale),
             None => Err(OwnedError::Damaged {
                 path: super::current_path(self.area).to_string(),

@@ -79,7 +79,10 @@ impl OwnedFiles {
 
     /// fsyncs `dir`, unless the simulation wants to see what happens without. One sync serves
     /// everybody who asked before it began.
-    async fn sync_dir(&self, dir: &VolumePath) -> Result<(), VolumeError> {
+    ///
+    /// # Errors
+    /// As [`Volume::sync_dir`].
+    pub async fn sync_dir(&self, dir: &VolumePath) -> Result<(), VolumeError> {
         if planted(Fault::DirectoryNotSynced) {
             return Ok(());
         }

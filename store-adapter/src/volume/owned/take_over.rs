@@ -72,9 +72,15 @@ impl OwnedFiles {
         made.map_err(OwnedError::NotApplied)
     }
 
-    async fn highest_claim(&self, area: Area) -> Result<u64, OwnedError> {
-        let names = self.volume().list(&area.dir()).await;
-        let names = names.map_err(OwnedError::NotApplied)?;
+    /// The highest number that was claimed in an area, or 0. The listing may be stale.
+    ///
+    /// # Errors
+    /// `NotApplied` when the area cannot be listed.
+    pub async fn highest_claim(&self, area: Area) -> Result<u64, OwnedError> {
+        let names = match self.volume().list(&area.dir()).await {
+            Err(error) if error.is_not_found() => Vec::new(),
+            names => names.map_err(OwnedError::NotApplied)?,
+        };
         Ok(claims(&names)
             .map(|(_, epoch)| epoch.instance)
             .max()
