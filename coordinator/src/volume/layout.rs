@@ -249,6 +249,11 @@ pub fn owners_dir() -> VolumePath {
     cluster_dir().join(OWNERS_DIR)
 }
 
+/// The key with which brokers authenticate each other.
+pub(crate) fn secret_path() -> VolumePath {
+    cluster_dir().join("secret.json")
+}
+
 /// Where registrations lie.
 pub fn brokers_dir() -> VolumePath {
     cluster_dir().join(BROKERS_DIR)

@@ -160,7 +160,7 @@ impl Model {
             .map_or(self.end(), |batch| batch.last_offset + 1)
     }
 
-    /// Whether the producer's first refused batch of this epoch is another one.
+    /// Whether the producer's lowest refused batch of this epoch comes before this one.
     fn must_wait(&self, batch: &BatchMeta) -> bool {
         let mut first: Option<&BatchMeta> = None;
         for refused in self
@@ -169,7 +169,7 @@ impl Model {
             .filter(|b| b.producer_id == batch.producer_id)
         {
             let stands = first.is_some_and(|f| {
-                f.producer_epoch >= refused.producer_epoch
+                (f.producer_epoch, refused.first_seq) >= (refused.producer_epoch, f.first_seq)
                     && refused.append_ms < f.append_ms + LIMIT_MS
             });
             if !stands {
@@ -178,7 +178,7 @@ impl Model {
         }
         first.is_some_and(|f| {
             f.producer_epoch == batch.producer_epoch
-                && f.first_seq != batch.first_seq
+                && f.first_seq < batch.first_seq
                 && batch.append_ms < f.append_ms + LIMIT_MS
         })
     }

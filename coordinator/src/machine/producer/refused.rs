@@ -23,6 +23,11 @@ struct First {
 }
 
 impl First {
+    /// An earlier batch may arrive later, if it was first sent to another broker.
+    fn precedes(&self, other: Self) -> bool {
+        self.epoch > other.epoch || (self.epoch == other.epoch && self.seq <= other.seq)
+    }
+
     fn holds(&self, batch: &BatchMeta, limit_ms: i64) -> bool {
         batch.append_ms.saturating_sub(self.refused_ms) < limit_ms
     }
@@ -43,7 +48,7 @@ impl Refused {
         };
         let room = self.0.len() < PRODUCERS_MAX;
         match self.0.get_mut(&batch.producer_id) {
-            Some(known) if known.epoch >= first.epoch && known.holds(batch, limit_ms) => {}
+            Some(known) if known.precedes(first) && known.holds(batch, limit_ms) => {}
             Some(known) => *known = first,
             None if room => {
                 self.0.insert(batch.producer_id, first);
@@ -56,7 +61,7 @@ impl Refused {
     pub(super) fn forbids(&self, batch: &BatchMeta, limit_ms: i64) -> bool {
         self.0.get(&batch.producer_id).is_some_and(|first| {
             first.epoch == batch.producer_epoch
-                && first.seq != batch.first_seq
+                && first.seq < batch.first_seq
                 && first.holds(batch, limit_ms)
         })
     }

@@ -59,7 +59,12 @@ pub struct ProducerStates {
     tail: VecDeque<BatchMeta>,
     queued: BTreeMap<ProducerId, Queued>,
     refused: Refused,
+    /// Batches that were rejected because this broker did not lead the partition.
+    redirected: Refused,
 }
+
+/// How long a rejection for leadership explains a gap: longer than requests stay in flight.
+const REDIRECTED_MS: i64 = 10_000;
 
 impl ProducerStates {
     /// The state of an empty log. A producer without an append for `expiration_ms`
@@ -84,12 +89,14 @@ impl ProducerStates {
             tail: VecDeque::new(),
             queued: BTreeMap::new(),
             refused: Refused::default(),
+            redirected: Refused::default(),
         }
     }
 
     /// Takes over what `before`, an earlier state of the same log, refused.
     pub fn remember_refusals(&mut self, before: &mut Self) {
         self.refused = std::mem::take(&mut before.refused);
+        self.redirected = std::mem::take(&mut before.redirected);
     }
 
     /// The durable state. Queued batches are not in it.
@@ -297,6 +304,20 @@ impl ProducerStates {
         }
     }
 
+    /// Notes a data batch that was rejected because this broker did not lead the partition.
+    pub fn redirect(&mut self, batch: &BatchMeta) {
+        self.refuse(batch);
+        if has_state(batch) {
+            self.redirected.note(batch, REDIRECTED_MS);
+        }
+    }
+
+    /// Whether an earlier batch of the producer was just rejected for leadership, which explains a
+    /// gap before this one.
+    pub fn follows_redirected(&self, batch: &BatchMeta) -> bool {
+        self.redirected.forbids(batch, REDIRECTED_MS)
+    }
+
     /// Takes a durable batch of the log. Never refuses. Batches come in order of offsets; one that
     /// is covered already changes nothing. The tail must be empty.
     pub fn replay(&mut self, batch: &BatchMeta) {
@@ -311,6 +332,7 @@ impl ProducerStates {
     pub fn expire(&mut self, now_ms: i64) {
         let (queued, limit_ms) = (&self.queued, self.expiration_ms);
         self.refused.expire(now_ms, limit_ms);
+        self.redirected.expire(now_ms, REDIRECTED_MS);
         self.durable
             .retain(|id, entry| queued.contains_key(id) || !entry.is_expired(now_ms, limit_ms));
     }
@@ -388,6 +410,7 @@ impl ProducerStates {
         }
         let id = batch.producer_id;
         self.refused.known(id);
+        self.redirected.known(id);
         let entry = self
             .durable
             .entry(id)

@@ -49,7 +49,7 @@ impl AddClass {
 }
 
 /// What became of an addition.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Added {
     /// All of it is in the transaction of this number.
     InTxn(u64),
@@ -58,7 +58,7 @@ pub enum Added {
 }
 
 /// What is in the transaction.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Verified {
     /// Its number.
     pub txn_seq: u64,

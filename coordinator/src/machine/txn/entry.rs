@@ -101,7 +101,9 @@ impl TxnState {
 }
 
 /// Who asks, for people who look at a transaction.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, serde::Serialize, serde::Deserialize,
+)]
 pub struct Client {
     /// `client.id`.
     pub id: Arc<str>,

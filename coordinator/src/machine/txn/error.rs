@@ -1,7 +1,18 @@
 //! Why a request of a transaction is refused. Numbers are chosen at the wire.
 
 /// A reason, by Kafka's name of it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    thiserror::Error,
+    serde::Serialize,
+    serde::Deserialize,
+)]
 pub enum TxnError {
     /// The request contradicts itself, or asks for more than a transaction can have.
     #[error("the request is invalid")]

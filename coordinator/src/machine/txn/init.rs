@@ -10,7 +10,9 @@ use super::{
 };
 
 /// A producer id and epoch.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
+)]
 pub struct Session {
     /// Producer id.
     pub pid: ProducerId,

@@ -167,7 +167,7 @@ pub enum Decision<R> {
 }
 
 /// A partition that a request names.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub struct Named {
     /// The topic.
     pub topic: Arc<str>,

@@ -1,14 +1,14 @@
 //! How a broker process comes to life on a volume.
 //!
-//! In order: is this the volume of this data directory; can files be renamed in it; does the same
-//! broker run already; claim the broker's area (this process's instance number), then the
-//! controller's; settle `cluster.json`; register; read topics and the assignment before, finish
-//! what a crash left half done; write the next assignment. A crash between any two steps leaves
-//! what the next start goes on from.
+//! In order: check that the volume belongs to this index directory and supports renames; survey the
+//! running brokers; claim the broker's area, which gives this process its instance number;
+//! register; then become the controller, or wait until the controller admits this process. A crash
+//! between any two steps leaves a state that the next start continues from.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -17,16 +17,19 @@ use store_adapter::local::{Host, LocalIdentity};
 use store_adapter::runtime::Env;
 use store_adapter::volume::owned::{Area, Claim, OwnedFiles};
 use store_adapter::volume::{Volume, VolumeError, VolumePath};
+use tokio::sync::{mpsc, watch};
 
-use super::NodeConfig;
-use super::controller::Controller;
 use super::damage::DamageLog;
 use super::error::StartError;
-use super::features;
 use super::files::Files;
-use super::registration::{self, Heartbeat};
+use super::membership::{Membership, Roster};
+use super::node::Node;
+use super::standing::Standing;
+use super::watcher::{HEARTBEAT, Order, Shared, Watcher};
+use super::{ClusterView, NodeConfig, features, registration};
 use crate::volume::format::{
-    self, CLUSTER_VERSION, ClusterFile, Extra, Format, GROUP_SLOTS, TXN_SLOTS,
+    self, CLUSTER_VERSION, ClusterFile, Extra, Format, GROUP_SLOTS, Health, SHARED_VERSION,
+    TXN_SLOTS,
 };
 use crate::volume::layout::{self, Place};
 
@@ -39,58 +42,158 @@ pub(super) struct Ports {
     pub(super) identity: Arc<dyn LocalIdentity>,
     pub(super) config: NodeConfig,
     pub(super) new_cluster_id: Option<String>,
+    /// `None` for a broker that is started without cluster support.
+    pub(super) membership: Option<Membership>,
+}
+
+impl Ports {
+    /// The settings of a broker that can share the volume.
+    pub(super) fn sharing(&self) -> Option<&Membership> {
+        let can_share = |own: &&Membership| own.exclusive.is_none() && !self.config.assigned;
+        self.membership.as_ref().filter(can_share)
+    }
+
+    pub(super) fn heartbeat_interval(&self) -> Duration {
+        let membership = self.membership.as_ref();
+        membership.map_or(HEARTBEAT, |own| own.heartbeat_interval)
+    }
 }
 
 /// A broker that has started.
 #[derive(Debug)]
 pub(super) struct Booted {
-    pub(super) files: Files,
-    pub(super) owned: OwnedFiles,
+    pub(super) shared: Shared,
     /// The claim of the broker's own area; its epoch is the instance number.
     pub(super) claim: Arc<Claim>,
-    pub(super) heartbeat: Heartbeat,
-    pub(super) controller: Controller,
+    pub(super) roster: watch::Receiver<Roster>,
+    pub(super) orders: mpsc::UnboundedSender<Order>,
+    pub(super) node: Node,
 }
 
 /// Starts a broker.
-pub(super) async fn boot(ports: &Ports, damage: Arc<DamageLog>) -> Result<Booted, StartError> {
-    let config = &ports.config;
+pub(super) async fn boot(ports: Ports, damage: Arc<DamageLog>) -> Result<Booted, StartError> {
+    let (env, id) = (ports.env.clone(), ports.config.broker_id);
     let files = Files {
         volume: ports.volume.clone(),
-        clock: ports.env.clock.clone(),
+        clock: env.clock.clone(),
         damage,
-        broker: config.broker_id,
+        broker: id,
     };
-    let owned = OwnedFiles::new(ports.volume.clone(), ports.env.random.clone());
-    let remembered = ports.identity.read();
-    let remembered = remembered.map_err(|error| identity_error(&error))?;
+    let owned = OwnedFiles::new(ports.volume.clone(), env.random.clone());
     // Before anything is written: a volume that is not ours stays as it is.
-    match peek_cluster(&files).await? {
-        Some(cluster) => check_cluster(&cluster, remembered.as_deref())?,
-        None => check_new(&files, remembered.as_deref(), Listing::AsIs).await?,
+    let cluster_id = check_volume(&ports, &files).await?;
+    make_dirs(&files, id).await?;
+    trial_rename(&files, id).await?;
+    let mut survey = registration::survey(&files, &ports).await?;
+    let running = survey.others.values().find(|other| other.seen);
+    if let (Some(other), Some(found), Some(wanted)) = (running, cluster_id, &ports.new_cluster_id)
+        && found != *wanted
+    {
+        let why = format!("its cluster id is {found}, but this broker's cluster.id is {wanted}");
+        let broker = other.registration.id;
+        return Err(StartError::CannotJoin { broker, why });
     }
-    make_dirs(&files, config.broker_id).await?;
-    trial_rename(&files, config.broker_id).await?;
-    let counter = registration::refuse_double_start(&files, ports.host.as_ref()).await?;
-    let claim = owned
-        .claim_next(Area::Broker(config.broker_id), config.broker_id, None)
-        .await?;
-    let claim = Arc::new(claim);
-    let instance = claim.epoch().instance;
-    let control = owned
-        .claim_next(Area::Controller, config.broker_id, Some(instance))
-        .await?;
-    let cluster = settle_cluster(ports, &files, &control, remembered.as_deref()).await?;
-    let host = ports.host.as_ref();
-    let heartbeat = registration::register(&files, &claim, host, config, counter).await?;
-    let controller = Controller::load(&ports.env, &files, control, config, &cluster).await?;
-    Ok(Booted {
+    let claim = Arc::new(owned.claim_next(Area::Broker(id), id, None).await?);
+    let heartbeat = registration::register(&files, &claim, &ports, survey.counter).await?;
+    if ports.sharing().is_some() {
+        // Of two brokers that start together, at least one sees the other here.
+        for (other, found) in registration::read_all(&files).await? {
+            if other != id {
+                super::liveness::observe(&mut survey.others, other, found.ok(), Duration::ZERO);
+            }
+        }
+    }
+    let shared = Shared {
+        standing: Arc::new(Standing::new(env.clock.clone())),
+        view: watch::Sender::new(Arc::new(ClusterView::unassigned(id))),
+        ports: Arc::new(ports),
         files,
         owned,
+    };
+    let watcher = Watcher::new(shared.clone(), heartbeat, survey.others);
+    let (roster, (orders, queue)) = (watcher.roster.subscribe(), mpsc::unbounded_channel());
+    let is_gone = |member: &super::Member| member.id == id || member.health == Some(Health::Dead);
+    let is_alone = roster.borrow().members.iter().all(is_gone);
+    shared.standing.set_leading(is_alone);
+    let watching = env
+        .runtime
+        .spawn_io("heartbeat", Box::pin(watcher.run(queue)));
+    let mut node = Node::new(
+        shared.clone(),
+        claim.clone(),
+        roster.clone(),
+        orders.clone(),
+    );
+    if let Err(error) = enter(&shared, &mut node, &claim, is_alone).await {
+        // So that the next attempt does not take this process for a running broker.
+        let (reply, _stopped) = tokio::sync::oneshot::channel();
+        orders.send(Order::Stop(reply)).unwrap_or_default();
+        watching.await;
+        return Err(error);
+    }
+    Ok(Booted {
+        shared,
         claim,
-        heartbeat,
-        controller,
+        roster,
+        orders,
+        node,
     })
+}
+
+/// Becomes the controller if no other broker runs, and otherwise joins.
+async fn enter(
+    shared: &Shared,
+    node: &mut Node,
+    claim: &Claim,
+    is_alone: bool,
+) -> Result<(), StartError> {
+    if is_alone {
+        let own = claim.owner();
+        let claiming = (shared.owned).claim_next(Area::Controller, own.broker, Some(own.instance));
+        match async { node.lead(claiming.await?).await }.await {
+            Err(StartError::TakenOver) if shared.ports.sharing().is_some() => {
+                shared.standing.set_leading(false);
+            }
+            led => return led,
+        }
+    }
+    tracing::info!("joining the other brokers on the volume");
+    node.join().await?;
+    let cluster_id = shared.view.borrow().cluster_id.clone();
+    remember(&shared.ports, &cluster_id)
+}
+
+/// Checks that this broker may use the volume, and returns the id of its cluster, if it has one.
+async fn check_volume(ports: &Ports, files: &Files) -> Result<Option<String>, StartError> {
+    let remembered = remembered(ports)?;
+    let cluster = match peek_cluster(files).await? {
+        Some(cluster) => cluster,
+        None => match check_new(files, remembered.as_deref(), Listing::AsIs).await {
+            Ok(()) => return Ok(None),
+            // Another broker may have created the cluster meanwhile.
+            Err(error) => peek_cluster(files).await?.ok_or(error)?,
+        },
+    };
+    check_cluster(&cluster, remembered.as_deref())?;
+    Ok(Some(cluster.cluster_id))
+}
+
+fn remembered(ports: &Ports) -> Result<Option<String>, StartError> {
+    ports
+        .identity
+        .read()
+        .map_err(|error| identity_error(&error))
+}
+
+/// Ties the index directory to the cluster. Brokers that share one may do so at the same time.
+fn remember(ports: &Ports, cluster_id: &str) -> Result<(), StartError> {
+    if remembered(ports)?.is_none()
+        && let Err(error) = ports.identity.write(cluster_id)
+        && remembered(ports)?.is_none()
+    {
+        return Err(identity_error(&error));
+    }
+    same_cluster(cluster_id, remembered(ports)?.as_deref())
 }
 
 /// `cluster.json` as it can be seen without owning anything.
@@ -111,14 +214,18 @@ async fn peek_cluster(files: &Files) -> Result<Option<ClusterFile>, StartError> 
 }
 
 fn check_cluster(cluster: &ClusterFile, remembered: Option<&str>) -> Result<(), StartError> {
-    if cluster.version != CLUSTER_VERSION {
+    if !(CLUSTER_VERSION..=SHARED_VERSION).contains(&cluster.version) {
         let found = cluster.version;
         return Err(StartError::UnsupportedVersion { found });
     }
+    same_cluster(&cluster.cluster_id, remembered)
+}
+
+fn same_cluster(found: &str, remembered: Option<&str>) -> Result<(), StartError> {
     match remembered {
-        Some(remembered) if remembered != cluster.cluster_id => Err(StartError::OtherCluster {
+        Some(remembered) if remembered != found => Err(StartError::OtherCluster {
             remembered: remembered.to_owned(),
-            found: cluster.cluster_id.clone(),
+            found: found.to_owned(),
         }),
         _ => Ok(()),
     }
@@ -162,6 +269,10 @@ async fn check_new(
             let name = entry.name;
             let skipped = layout::is_foreign(&name) || known.contains(&name.as_str());
             if skipped || (!entry.is_dir && layout::is_probe(&name)) {
+                continue;
+            }
+            // Brokers register before one of them creates the cluster.
+            if dir.join(&name) == layout::brokers_dir() {
                 continue;
             }
             // Directories that a first start makes are empty until it has finished.
@@ -218,12 +329,13 @@ async fn trial_rename(files: &Files, broker: BrokerId) -> Result<(), StartError>
 }
 
 /// Reads `cluster.json` as its owner, or creates it on an empty volume; then remembers its id.
-async fn settle_cluster(
+pub(super) async fn settle_cluster(
     ports: &Ports,
     files: &Files,
     control: &Claim,
-    remembered: Option<&str>,
 ) -> Result<ClusterFile, StartError> {
+    let remembered = remembered(ports)?;
+    let remembered = remembered.as_deref();
     let path = Place::Cluster.path();
     let found: Option<ClusterFile> = files.read(control, &path).await?;
     let cluster = if let Some(cluster) = found {
@@ -251,10 +363,7 @@ async fn settle_cluster(
         files.replace(control, &path, &cluster).await?;
         cluster
     };
-    if remembered.is_none() {
-        let wrote = ports.identity.write(&cluster.cluster_id);
-        wrote.map_err(|error| identity_error(&error))?;
-    }
+    remember(ports, &cluster.cluster_id)?;
     Ok(cluster)
 }
 

@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use store_adapter::ids::{BrokerId, ShardId};
 use store_adapter::runtime::Env;
@@ -13,25 +14,38 @@ use store_adapter::volume::VolumeError;
 use store_adapter::volume::owned::{Claim, OwnedError};
 use uuid::Uuid;
 
+use super::NewTopic;
+use super::balance;
+use super::boot::Ports;
 use super::error::{StartError, TopicError};
 use super::features::FinalizedFeatures;
 use super::files::Files;
 use super::files::topics::{Found, Known, TopicFiles};
+use super::membership::{Member, Membership};
 use super::placement::{self, Inputs};
-use super::topic_name::{self, NameError};
+use super::topic_limits::{check_configs, check_more, check_new};
+use super::topic_name;
 use super::view::{Assignment, ClusterView, Topic, TopicIndex};
-use super::{CONFIGS_LEN_MAX, NewTopic, NodeConfig, PARTITIONS_MAX, TOPIC_PARTITIONS_MAX};
-use crate::volume::format::{AssignmentFile, ClusterFile, Health, Listener};
+use crate::volume::format::{AssignmentFile, ClusterFile, Health};
 use crate::volume::layout::Place;
 
 /// The controller's state.
 #[derive(Debug)]
+#[allow(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(super) struct Controller {
-    env: Env,
+    pub(super) env: Env,
     pub(super) files: TopicFiles,
     broker: BrokerId,
-    listeners: Vec<Listener>,
-    shards_min: u32,
+    pub(super) members: Vec<Member>,
+    /// When the members last changed.
+    pub(super) changed_at: Duration,
+    /// `None` if this broker cannot share the volume.
+    pub(super) membership: Option<Membership>,
+    pub(super) has_secret: bool,
+    /// The written assignment needs no further balancing.
+    pub(super) is_balanced: bool,
+    /// The next assignment takes a step of balancing.
+    pub(super) balancing: bool,
     /// The assignment is written elsewhere.
     assigned: bool,
     pub(super) cluster: ClusterFile,
@@ -40,8 +54,8 @@ pub(super) struct Controller {
     epoch: u64,
     health: Health,
     /// The assignment as last written; what was uncertain counts as written.
-    written: Option<AssignmentFile>,
-    topics: TopicIndex,
+    pub(super) written: Option<AssignmentFile>,
+    pub(super) topics: TopicIndex,
     /// Names whose files must be read again before they are decided on.
     unsettled: BTreeSet<String>,
     /// Whether the assignment on the volume is behind.
@@ -52,12 +66,13 @@ impl Controller {
     /// Reads what earlier controllers left, finishes what they left half done, and writes the
     /// first assignment of this one.
     pub(super) async fn load(
-        env: &Env,
+        ports: &Ports,
         files: &Files,
         claim: Claim,
-        config: &NodeConfig,
         cluster: &ClusterFile,
+        members: &[Member],
     ) -> Result<Self, StartError> {
+        let (env, config) = (&ports.env, &ports.config);
         let path = Place::Assignment.path();
         let written: Option<AssignmentFile> = files.read(&claim, &path).await?;
         // The claim number, unless an older volume has had more controllers than claims.
@@ -65,8 +80,12 @@ impl Controller {
         let mut controller = Self {
             env: env.clone(),
             broker: config.broker_id,
-            listeners: config.listeners.clone(),
-            shards_min: config.shards,
+            members: Vec::new(),
+            changed_at: Duration::ZERO,
+            membership: ports.sharing().cloned(),
+            has_secret: false,
+            is_balanced: false,
+            balancing: false,
             assigned: config.assigned && written.is_some(),
             cluster: cluster.clone(),
             cluster_unsettled: false,
@@ -78,6 +97,7 @@ impl Controller {
             dirty: true,
             files: TopicFiles::new(files.clone(), claim),
         };
+        controller.set_members(members);
         controller.load_topics().await?;
         if controller.assigned {
             controller.dirty = false;
@@ -146,7 +166,7 @@ impl Controller {
             configs: new.configs,
         };
         let topic = Topic {
-            shards: self.choose_shards(topic.id, new.partitions),
+            shards: self.choose_shards(&topic, new.partitions),
             ..topic
         };
         match self.files.create(&topic).await {
@@ -217,9 +237,8 @@ impl Controller {
         total: u32,
     ) -> Result<Arc<Topic>, TopicError> {
         let old = self.settled(id)?;
-        let have = check_more(&self.topics, id, total)?;
-        let mut shards = old.shards.clone();
-        shards.extend(self.choose_shards(id, total).into_iter().skip(have));
+        check_more(&self.topics, id, total)?;
+        let shards = self.choose_shards(&old, total);
         let outcome = self.files.replace_shards(&old.name, &shards).await;
         let topic = Topic {
             shards,
@@ -257,13 +276,21 @@ impl Controller {
         }
     }
 
-    /// Partitions in turn over the shards, from one that the id chooses.
-    fn choose_shards(&self, id: Uuid, partitions: u32) -> Vec<ShardId> {
-        let count = self.written.as_ref().map_or(1, |file| file.shards.len());
-        let count = u32::try_from(count).unwrap_or(u32::MAX).max(1);
-        let (first, ..) = id.as_fields();
-        let shard = |n: u32| ShardId((first % count + n % count) % count);
-        (0..partitions).map(shard).collect()
+    /// The shards of a topic that grows to `total` partitions. A lone broker uses its shards in
+    /// turn, from one that the topic's id chooses.
+    fn choose_shards(&self, topic: &Topic, total: u32) -> Vec<ShardId> {
+        let owners = self.written.iter().flat_map(|file| &file.shards);
+        let owners: Vec<BrokerId> = owners.map(|shard| shard.broker).collect();
+        let mut shards = topic.shards.clone();
+        if self.is_shared() {
+            let weights = self.topics.partitions_by_shard(owners.len());
+            balance::spread(&owners, &weights, &mut shards, total);
+        }
+        let count = u32::try_from(owners.len()).unwrap_or(u32::MAX).max(1);
+        let (first, ..) = topic.id.as_fields();
+        let rest = (0..total).skip(shards.len());
+        shards.extend(rest.map(|n| ShardId((first % count + n % count) % count)));
+        shards
     }
 
     /// Deletes a topic. It stays visible until [`Controller::commit`].
@@ -330,20 +357,35 @@ impl Controller {
         self.write_assignment().await.map(|()| true)
     }
 
-    async fn write_assignment(&mut self) -> Result<(), OwnedError> {
+    pub(super) fn next_assignment(&self, balance: bool) -> AssignmentFile {
+        let mut members = self.members.clone();
+        for own in members.iter_mut().filter(|one| one.id == self.broker) {
+            if self.health != Health::Alive {
+                own.health = Some(self.health);
+            }
+        }
         let inputs = Inputs {
             controller: self.broker,
-            health: self.health,
-            listeners: &self.listeners,
+            members: &members,
+            is_shared: self.is_shared(),
+            balance,
             controller_epoch: self.epoch,
             now_ms: self.env.clock.wall_ms(),
             txn_slots: self.cluster.txn_slots,
             group_slots: self.cluster.group_slots,
-            shards_min: self.shards_min,
             topics: &self.topics,
         };
-        let next = placement::next(self.written.as_ref(), &inputs);
+        placement::next(self.written.as_ref(), &inputs)
+    }
+
+    async fn write_assignment(&mut self) -> Result<(), OwnedError> {
+        self.prepare_sharing().await?;
+        let balance = std::mem::take(&mut self.balancing);
+        self.is_balanced = false;
+        let mut next = self.next_assignment(balance);
+        next.set_catalog(self.is_shared().then(|| self.catalog()).as_ref());
         let outcome = self.files.write_assignment(&next).await;
+        next.set_catalog(None);
         match &outcome {
             Ok(()) => {
                 self.written = Some(next);
@@ -366,74 +408,9 @@ impl Controller {
             features: Arc::new(FinalizedFeatures::of(&self.cluster)),
             broker_configs: Arc::new(self.cluster.broker_configs.clone()),
             topics: Arc::new(topics),
-            assignment: Arc::new(Assignment::new(file, &self.topics)),
+            assignment: Arc::new(Assignment::new(file, &self.topics, self.is_shared())),
         })
     }
-}
-
-/// Whether a topic of this name and size may join `topics`.
-pub(super) fn check_new(
-    topics: &TopicIndex,
-    name: &str,
-    partitions: u32,
-) -> Result<(), TopicError> {
-    topic_name::validate(name)?;
-    if topics.is_damaged(name) {
-        let name = name.to_owned();
-        return Err(TopicError::Damaged { name });
-    }
-    match topics.alike(name) {
-        Some(existing) if **existing == *name => {
-            let name = name.to_owned();
-            return Err(TopicError::AlreadyExists { name });
-        }
-        Some(existing) => {
-            return Err(TopicError::Collides {
-                name: name.to_owned(),
-                existing: existing.to_string(),
-            });
-        }
-        None if topic_name::INTERNAL.contains(&name) => {
-            return Err(NameError::Reserved(name.to_owned()).into());
-        }
-        None => {}
-    }
-    check_partitions(topics.partitions(), partitions)
-}
-
-/// Whether a topic may have `total` partitions; how many it has.
-pub(super) fn check_more(topics: &TopicIndex, id: Uuid, total: u32) -> Result<usize, TopicError> {
-    let topic = topics.by_id(id).ok_or(TopicError::UnknownId { id })?;
-    let have = topic.partitions();
-    if total <= have {
-        return Err(TopicError::NotMorePartitions { have });
-    }
-    let have = topic.shards.len();
-    check_partitions(topics.partitions() - have, total)?;
-    Ok(have)
-}
-
-fn check_configs(configs: &BTreeMap<String, String>) -> Result<(), TopicError> {
-    let sizes = configs.iter().map(|(key, value)| key.len() + value.len());
-    let max = CONFIGS_LEN_MAX;
-    if sizes.sum::<usize>() > max {
-        return Err(TopicError::ConfigsTooLarge { max });
-    }
-    Ok(())
-}
-
-/// Whether a cluster that has `have` partitions takes a topic of `asked` more.
-fn check_partitions(have: usize, asked: u32) -> Result<(), TopicError> {
-    if !(1..=TOPIC_PARTITIONS_MAX).contains(&asked) {
-        let max = TOPIC_PARTITIONS_MAX;
-        return Err(TopicError::InvalidPartitions { asked, max });
-    }
-    let more = usize::try_from(asked).unwrap_or(usize::MAX);
-    if have.saturating_add(more) > PARTITIONS_MAX {
-        let max = PARTITIONS_MAX;
-        return Err(TopicError::TooManyPartitions { max });
-    }
-    Ok(())
 }
 
 /// A failed change of a topic's files, as an answer.
@@ -445,25 +422,6 @@ fn topic_error(error: OwnedError, name: &str) -> TopicError {
         },
         OwnedError::NotApplied(error) | OwnedError::MaybeApplied(error) => {
             TopicError::Unavailable(error.to_string())
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_cluster_takes_a_bounded_number_of_partitions() {
-        let refused = Err(TopicError::TooManyPartitions { max: 200_000 });
-        assert_eq!(check_partitions(199_999, 1), Ok(()));
-        assert_eq!(check_partitions(199_999, 2), refused);
-        assert_eq!(check_partitions(usize::MAX, 1), refused);
-        assert!(check_partitions(0, 10_000).is_ok());
-        for asked in [0, 10_001, u32::MAX] {
-            let max = 10_000;
-            let refused = Err(TopicError::InvalidPartitions { asked, max });
-            assert_eq!(check_partitions(0, asked), refused);
         }
     }
 }

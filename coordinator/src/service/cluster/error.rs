@@ -43,15 +43,17 @@ pub enum StartError {
         name: String,
     },
     /// The volume was written by another version.
-    #[error("the volume has layout version {found}, but this release supports only version 1")]
+    #[error(
+        "the volume has layout version {found}, but this release supports only versions 1 and 2"
+    )]
     UnsupportedVersion {
         /// The version.
         found: u32,
     },
     /// The same broker runs already.
     #[error(
-        "broker {} is already running on host {host} as process {pid}; stop that process or use a \
-         different data directory",
+        "broker {} is already running on host {host} as process {pid}; stop that process, or give \
+         this broker another --broker-id to join it",
         .broker.0
     )]
     RunsAlready {
@@ -75,6 +77,14 @@ pub enum StartError {
         host: String,
         /// Its process id there.
         pid: u32,
+    },
+    /// This broker cannot be in one cluster with another that runs on the volume.
+    #[error("cannot join broker {}, which is running on this volume: {why}", .broker.0)]
+    CannotJoin {
+        /// The other broker.
+        broker: BrokerId,
+        /// What differs, and what to do.
+        why: String,
     },
     /// Another process of this broker started at the same time.
     #[error("another process with the same broker id took over during startup")]

@@ -3,15 +3,15 @@
 //! [`ClusterNode`] is a handle. All file work is one io task behind a bounded channel, so callers
 //! on async workers never touch the volume. Readers get immutable snapshots ([`ClusterView`]).
 //!
-//! A lone broker is its own controller: it claims the controller's area, writes `assignment.json`
-//! with itself as the owner of everything, and alone changes topics. It never fences itself; what
-//! fences it is a later claim, which every replace checks.
+//! One broker is the controller: it alone changes topics and writes `assignment.json`, which says
+//! who owns what. The others follow that file, and elect a new controller when its heartbeat stops.
+//! A lone broker is its own controller. Safety rests on claims, never on heartbeats or clocks.
 //!
-//! A broker that is *assigned* ([`NodeConfig::assigned`]) leaves the assignment to whoever writes
-//! it and shows its readers what it says. What it owns when it starts it takes over; what is given
-//! to it later, with its next start.
+//! A broker that is *assigned* ([`NodeConfig::assigned`]) follows an assignment that is written
+//! elsewhere, and takes no part in elections.
 
 mod audit;
+mod balance;
 mod boot;
 mod controller;
 mod damage;
@@ -19,12 +19,19 @@ mod error;
 mod features;
 mod files;
 mod inspect;
+mod liveness;
+mod membership;
 mod node;
+mod owners;
 mod placement;
 mod registration;
+mod sharing;
+mod standing;
 mod topic_dirs;
+mod topic_limits;
 mod topic_name;
 mod view;
+mod watcher;
 
 #[cfg(test)]
 mod tests;
@@ -50,12 +57,16 @@ pub use files::partitions::{PartitionContent, PartitionFile};
 pub use files::queues::VolumeQueueFiles;
 pub use files::txns::VolumeSlotFiles;
 pub use inspect::{Found, QUEUE_SHOWN_MAX, QueuedMarkers, SharedFiles};
+pub use membership::{Member, Membership, PEER_VERSION, Roster, Secret};
 pub use topic_name::{NameError, validate as validate_topic_name};
 pub use view::{Assignment, ClusterView, Ownership, Topic, TopicIndex};
 
 use crate::volume::format::Listener;
 use boot::Ports;
-use node::{Command, Node, Reply};
+use node::{Command, Reply, TopicChange};
+use owners::Owners;
+use standing::Standing;
+use watcher::Order;
 
 /// The most partitions of one topic. Kafka names no limit; this bounds what one request can make
 /// the broker allocate.
@@ -116,8 +127,10 @@ pub struct ClusterNode {
     instance: u64,
     commands: mpsc::Sender<Command>,
     view: watch::Receiver<Arc<ClusterView>>,
-    status: watch::Receiver<NodeStatus>,
-    refused: watch::Receiver<Option<String>>,
+    standing: Arc<Standing>,
+    roster: watch::Receiver<Roster>,
+    orders: mpsc::UnboundedSender<Order>,
+    owners: Owners,
     damage: Arc<DamageLog>,
     block_file: VolumeBlockFile,
     group_files: Arc<VolumeGroupFiles>,
@@ -128,7 +141,7 @@ pub struct ClusterNode {
 }
 
 impl ClusterNode {
-    /// Starts a broker on a volume: see the errors for what it refuses.
+    /// Starts a broker that has a volume to itself: see the errors for what it refuses.
     ///
     /// Takes up to two seconds when the broker's registration comes from a process that can't be
     /// seen from this host.
@@ -152,8 +165,19 @@ impl ClusterNode {
         config: NodeConfig,
         new_cluster_id: Option<String>,
     ) -> Result<Self, StartError> {
-        let (started, wait) = oneshot::channel();
-        let runtime = env.runtime.clone();
+        Self::join(env, volume, (host, identity), config, new_cluster_id, None).await
+    }
+
+    /// As [`ClusterNode::start_with_id`]. With a `membership` the broker joins those that run on
+    /// the volume, and others may join it. Returns when the controller has admitted it.
+    pub async fn join(
+        env: Env,
+        volume: Arc<dyn Volume>,
+        (host, identity): (Arc<dyn Host>, Arc<dyn LocalIdentity>),
+        config: NodeConfig,
+        new_cluster_id: Option<String>,
+        membership: Option<Membership>,
+    ) -> Result<Self, StartError> {
         let ports = Ports {
             env,
             volume,
@@ -161,7 +185,10 @@ impl ClusterNode {
             identity,
             config,
             new_cluster_id,
+            membership,
         };
+        let (started, wait) = oneshot::channel();
+        let runtime = ports.env.runtime.clone();
         // Detached: it ends when every handle is dropped, or by `stop`.
         drop(runtime.spawn_io("cluster", Box::pin(serve(ports, started))));
         wait.await.unwrap_or(Err(StartError::Stopped))
@@ -189,12 +216,12 @@ impl ClusterNode {
 
     /// Follows whether this process still owns what it owned.
     pub fn status(&self) -> watch::Receiver<NodeStatus> {
-        self.status.clone()
+        self.standing.status.subscribe()
     }
 
     /// Why the volume takes no heartbeat or assignment; `None` while it does, and when it is full.
     pub fn refused(&self) -> Option<String> {
-        self.refused.borrow().clone()
+        self.standing.failure()
     }
 
     /// The epoch by which this broker owns a shard, to open it with; `None` when it does not.
@@ -291,14 +318,18 @@ impl ClusterNode {
     /// Creates a topic; durable and visible in [`ClusterNode::view`] when it returns. Of concurrent
     /// creations of one name, one succeeds. After `Unavailable` it may exist or not.
     pub async fn create_topic(&self, new: NewTopic) -> Result<Arc<Topic>, TopicError> {
-        let asked = self.ask(|reply| Command::Create(new, reply)).await;
+        self.change(TopicChange::Create(new)).await
+    }
+
+    async fn change(&self, change: TopicChange) -> Result<Arc<Topic>, TopicError> {
+        let asked = self.ask(|reply| Command::Topic(change, reply)).await;
         asked.unwrap_or(Err(TopicError::Stopped))
     }
 
     /// Whether a topic of this name and size could be created, without creating it: what
     /// [`ClusterNode::create_topic`] would answer as things are now.
     pub fn check_topic(&self, name: &str, partitions: u32) -> Result<(), TopicError> {
-        controller::check_new(&self.view().topics, name, partitions)
+        topic_limits::check_new(&self.view().topics, name, partitions)
     }
 
     /// Deletes a topic; durable and gone from [`ClusterNode::view`] when it returns. After
@@ -316,21 +347,19 @@ impl ClusterNode {
         id: Uuid,
         configs: BTreeMap<String, String>,
     ) -> Result<Arc<Topic>, TopicError> {
-        let asked = self.ask(|reply| Command::AlterConfigs(id, configs, reply));
-        asked.await.unwrap_or(Err(TopicError::Stopped))
+        self.change(TopicChange::AlterConfigs(id, configs)).await
     }
 
     /// Gives a topic more partitions, `total` in all; durable and visible in
     /// [`ClusterNode::view`] when it returns. After `Unavailable` they may be there or not.
     pub async fn add_partitions(&self, id: Uuid, total: u32) -> Result<Arc<Topic>, TopicError> {
-        let asked = self.ask(|reply| Command::AddPartitions(id, total, reply));
-        asked.await.unwrap_or(Err(TopicError::Stopped))
+        self.change(TopicChange::AddPartitions(id, total)).await
     }
 
     /// Whether a topic could have `total` partitions: what [`ClusterNode::add_partitions`] would
     /// answer as things are now.
     pub fn check_more_partitions(&self, id: Uuid, total: u32) -> Result<(), TopicError> {
-        controller::check_more(&self.view().topics, id, total).map(|_| ())
+        topic_limits::check_more(&self.view().topics, id, total)
     }
 
     /// Finalizes levels of features, which the caller has checked; durable and visible in
@@ -367,7 +396,7 @@ impl ClusterNode {
         asked.await.unwrap_or(Err(NodeError::Stopped))
     }
 
-    /// Tells the cluster that this broker is about to stop. It still owns what it owns.
+    /// Tells the cluster that this broker is about to stop, so that its areas move to others.
     pub async fn drain(&self) -> Result<(), NodeError> {
         let asked = self.ask(Command::Drain).await;
         asked.unwrap_or(Err(NodeError::Stopped))
@@ -391,12 +420,7 @@ impl ClusterNode {
 /// The io task: starts, hands out the handle, serves.
 async fn serve(ports: Ports, started: oneshot::Sender<Result<ClusterNode, StartError>>) {
     let damage = Arc::new(DamageLog::default());
-    let booted = boot::boot(&ports, damage.clone()).await;
-    let booted = booted.and_then(|booted| {
-        let view = booted.controller.view().ok_or(StartError::Stopped)?;
-        Ok((booted, view))
-    });
-    let (booted, view) = match booted {
+    let booted = match boot::boot(ports, damage.clone()).await {
         Ok(booted) => booted,
         Err(error) => {
             if started.send(Err(error)).is_err() {
@@ -406,27 +430,26 @@ async fn serve(ports: Ports, started: oneshot::Sender<Result<ClusterNode, StartE
         }
     };
     let (commands, queue) = mpsc::channel(COMMANDS_MAX);
-    let (view, view_reader) = watch::channel(Arc::new(view));
-    let (status, status_reader) = watch::channel(NodeStatus::Running);
-    let (refused, refused_reader) = watch::channel(None);
-    let instance = booted.claim.epoch().instance;
-    let (files, owned) = (booted.files.clone(), booted.owned.clone());
+    let (shared, claim) = (booted.shared, booted.claim);
+    let (files, owned, view) = (shared.files, shared.owned, shared.view.subscribe());
+    let instance = claim.epoch().instance;
     let txn_files = VolumeSlotFiles::new(files.clone(), owned.clone(), instance);
     let txn_files = Arc::new(txn_files);
-    let (slots, watched) = (txn_files.clone(), view_reader.clone());
-    let queue_files = VolumeQueueFiles::new(files.clone(), slots, watched.clone());
-    let fence_files = VolumeFenceFiles::new(files.clone(), booted.claim.clone(), watched);
+    let queue_files = VolumeQueueFiles::new(files.clone(), txn_files.clone(), view.clone());
+    let fence_files = VolumeFenceFiles::new(files.clone(), claim.clone(), view.clone());
     let handle = ClusterNode {
-        broker: ports.config.broker_id,
+        broker: files.broker,
         instance,
         commands,
-        view: view_reader,
-        status: status_reader,
-        refused: refused_reader,
+        view,
+        standing: shared.standing,
+        roster: booted.roster,
+        orders: booted.orders,
+        owners: Owners::start(&shared.ports.env, owned.clone()),
         damage,
         block_file: VolumeBlockFile {
             files: files.clone(),
-            claim: booted.claim.clone(),
+            claim,
         },
         volume: files.volume.clone(),
         group_files: Arc::new(VolumeGroupFiles::new(files, owned, instance)),
@@ -434,8 +457,7 @@ async fn serve(ports: Ports, started: oneshot::Sender<Result<ClusterNode, StartE
         fence_files: Arc::new(fence_files),
         queue_files: Arc::new(queue_files),
     };
-    let node = Node::new(ports.env.clone(), booted, view, status, refused);
     if started.send(Ok(handle)).is_ok() {
-        node.run(queue).await;
+        booted.node.run(queue).await;
     }
 }

@@ -1,30 +1,26 @@
-//! The io task of a broker: everything it does to its files on the volume, one thing at a time.
+//! The io task of a broker: the controller's work while it has that role, and the files of its
+//! partitions, one thing at a time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use store_adapter::ids::LogId;
-use store_adapter::runtime::{Env, Told};
-use store_adapter::volume::VolumeError;
-use store_adapter::volume::owned::{Claim, OwnedError};
+use store_adapter::ids::{LogId, OwnerEpoch};
+use store_adapter::volume::owned::{Area, Claim, OwnedError, PresentOwner};
 use tokio::sync::{mpsc, oneshot, watch};
 use uuid::Uuid;
 
-use super::boot::Booted;
 use super::controller::Controller;
-use super::error::{NodeError, TopicError};
+use super::error::{NodeError, StartError, TopicError};
 use super::features::{Configs, Levels};
-use super::files::Files;
 use super::files::partitions::{PartitionContent, PartitionFile, PartitionStore};
-use super::registration::Heartbeat;
-use super::view::{ClusterView, Topic};
-use super::{NewTopic, NodeStatus};
+use super::membership::Roster;
+use super::standing::{self, Writer};
+use super::view::Topic;
+use super::watcher::{Order, Shared};
+use super::{NewTopic, NodeStatus, boot};
 use crate::volume::format::Health;
 
-/// How often the heartbeat's counter is raised.
-pub(super) const HEARTBEAT: Duration = Duration::from_secs(1);
-/// Commands that may share one write of the assignment, and delay a heartbeat.
+/// Commands that may share one write of the assignment.
 const BATCH_MAX: usize = 64;
 
 /// Where an answer goes. Nobody may wait for it any more.
@@ -33,14 +29,8 @@ pub(super) type Reply<T> = oneshot::Sender<T>;
 /// What the io task is asked for.
 #[derive(Debug)]
 pub(super) enum Command {
-    Create(NewTopic, Reply<Result<Arc<Topic>, TopicError>>),
+    Topic(TopicChange, Reply<Result<Arc<Topic>, TopicError>>),
     Delete(Uuid, Reply<Result<(), TopicError>>),
-    AlterConfigs(
-        Uuid,
-        BTreeMap<String, String>,
-        Reply<Result<Arc<Topic>, TopicError>>,
-    ),
-    AddPartitions(Uuid, u32, Reply<Result<Arc<Topic>, TopicError>>),
     Finalize(Levels, Reply<Result<(), NodeError>>),
     AlterBroker(String, Configs, Reply<Result<(), NodeError>>),
     ReadPartition(LogId, Reply<Result<PartitionContent, NodeError>>),
@@ -48,6 +38,14 @@ pub(super) enum Command {
     Damaged(String, String, Reply<()>),
     Drain(Reply<Result<(), NodeError>>),
     Stop(Reply<Result<(), NodeError>>),
+}
+
+/// A change that leaves a topic.
+#[derive(Debug)]
+pub(super) enum TopicChange {
+    Create(NewTopic),
+    AlterConfigs(Uuid, BTreeMap<String, String>),
+    AddPartitions(Uuid, u32),
 }
 
 /// A change whose answer waits for the assignment: what it changes is shown with that.
@@ -64,113 +62,174 @@ enum Pending {
 /// The io task.
 #[derive(Debug)]
 pub(super) struct Node {
-    env: Env,
-    files: Files,
+    shared: Shared,
+    /// The claim of the broker's own area.
     claim: Arc<Claim>,
-    heartbeat: Heartbeat,
-    controller: Controller,
+    /// `None` in a follower.
+    controller: Option<Controller>,
     partitions: PartitionStore,
-    view: watch::Sender<Arc<ClusterView>>,
-    status: watch::Sender<NodeStatus>,
-    /// What the volume does not take, while it does not.
-    refused: watch::Sender<Option<String>>,
-    refusal: Told,
+    roster: watch::Receiver<Roster>,
+    orders: mpsc::UnboundedSender<Order>,
+    /// The last controller claim that was tried.
+    bid: u64,
 }
 
 impl Node {
     pub(super) fn new(
-        env: Env,
-        booted: Booted,
-        view: watch::Sender<Arc<ClusterView>>,
-        status: watch::Sender<NodeStatus>,
-        refused: watch::Sender<Option<String>>,
+        shared: Shared,
+        claim: Arc<Claim>,
+        roster: watch::Receiver<Roster>,
+        orders: mpsc::UnboundedSender<Order>,
     ) -> Self {
-        let owner = booted.claim.owner();
+        let owner = claim.owner();
         Self {
-            env,
-            partitions: PartitionStore::new(booted.owned, owner.broker, owner.instance),
-            files: booted.files,
-            claim: booted.claim,
-            heartbeat: booted.heartbeat,
-            controller: booted.controller,
-            view,
-            status,
-            refused,
-            refusal: Told::default(),
+            partitions: PartitionStore::new(shared.owned.clone(), owner.broker, owner.instance),
+            shared,
+            claim,
+            controller: None,
+            roster,
+            orders,
+            bid: 0,
+        }
+    }
+
+    /// Becomes the controller under `claim`.
+    pub(super) async fn lead(&mut self, claim: Claim) -> Result<(), StartError> {
+        let (ports, files) = (&self.shared.ports, &self.shared.files);
+        let cluster = boot::settle_cluster(ports, files, &claim).await?;
+        let members = self.roster.borrow().members.clone();
+        let controller = Controller::load(ports, files, claim, &cluster, &members).await?;
+        if controller.is_shared() {
+            tracing::info!(broker = files.broker.0, "this broker is now the controller");
+        }
+        self.controller = Some(controller);
+        self.shared.standing.set_leading(true);
+        self.show();
+        Ok(())
+    }
+
+    /// Waits until this process is the controller, or the controller has admitted it.
+    pub(super) async fn join(&mut self) -> Result<(), StartError> {
+        let mut view = self.shared.view.subscribe();
+        let mut status = self.shared.standing.status.subscribe();
+        let own = self.claim.owner();
+        loop {
+            self.follow_roster().await?;
+            let admitted = view.borrow_and_update().assignment.admits(own);
+            if *status.borrow_and_update() == NodeStatus::Fenced {
+                return Err(StartError::TakenOver);
+            }
+            if admitted || self.controller.is_some() {
+                return Ok(());
+            }
+            tokio::select! {
+                biased;
+                changed = self.roster.changed() => changed.map_err(|_| StartError::Stopped)?,
+                _ = view.changed() => {}
+                _ = status.changed() => {}
+            }
         }
     }
 
     /// Serves until it is stopped or nobody can ask any more.
     pub(super) async fn run(mut self, mut commands: mpsc::Receiver<Command>) {
-        let clock = self.env.clock.clone();
-        let mut next_beat = clock.monotonic();
+        let clock = self.shared.files.clock.clone();
+        let interval = self.shared.ports.heartbeat_interval();
+        let mut next_tick = clock.monotonic();
         loop {
-            let wait = next_beat.saturating_sub(clock.monotonic());
+            let wait = next_tick.saturating_sub(clock.monotonic());
             if wait.is_zero() {
                 self.tick().await;
-                next_beat = clock.monotonic() + HEARTBEAT;
+                next_tick = clock.monotonic() + interval;
                 continue;
             }
-            let command = tokio::select! {
+            tokio::select! {
                 biased;
-                command = commands.recv() => command,
-                () = clock.sleep(wait) => continue,
-            };
-            let Some(command) = command else {
-                return;
-            };
-            if self.batch(command, &mut commands).await {
-                return;
+                Ok(()) = self.roster.changed() => self.roster_changed().await,
+                command = commands.recv() => {
+                    let Some(command) = command else { return };
+                    if self.batch(command, &mut commands).await {
+                        return;
+                    }
+                }
+                () = clock.sleep(wait) => {}
             }
         }
     }
 
-    /// Once a heartbeat: raises the counter, notices a later process, and goes on with what a
-    /// failure left undone.
-    async fn tick(&mut self) {
-        let beat = self.heartbeat.beat(&self.files).await;
-        let claim = self.claim.check().await;
-        let controller = self.controller.check().await;
-        let mut refused = None;
-        for error in [beat, claim, controller]
-            .into_iter()
-            .filter_map(Result::err)
-        {
-            self.note(&error);
-            refused.get_or_insert(error);
+    async fn roster_changed(&mut self) {
+        match self.follow_roster().await {
+            Ok(()) => drop(self.commit().await),
+            Err(error @ StartError::CannotJoin { .. }) => {
+                tracing::error!(%error, "an incompatible broker has taken the volume over");
+                self.shared.standing.fence();
+            }
+            Err(error) => tracing::warn!(%error, "failed to become the controller"),
         }
-        self.controller.settle_all().await;
-        match self.controller.follow().await {
+    }
+
+    /// Passes the members on to the controller, or claims that role when the watcher says so.
+    async fn follow_roster(&mut self) -> Result<(), StartError> {
+        let roster = self.roster.borrow_and_update().clone();
+        if let Some(controller) = &mut self.controller {
+            controller.set_members(&roster.members);
+            return Ok(());
+        }
+        if let Some(other) = roster.rejected_by {
+            let (broker, why) = (other.id, other.conflict.unwrap_or_default());
+            return Err(StartError::CannotJoin { broker, why });
+        }
+        let Some(bid) = roster.bid.filter(|bid| *bid > self.bid) else {
+            return Ok(());
+        };
+        self.bid = bid;
+        let owner = PresentOwner {
+            epoch: OwnerEpoch::single(bid),
+            ..self.claim.owner()
+        };
+        self.shared.standing.set_leading(true);
+        let led = async {
+            // A process that was replaced must not depose its successor.
+            self.claim.check().await?;
+            let claim = self.shared.owned.take_over(Area::Controller, owner).await?;
+            self.lead(claim).await
+        };
+        let led = led.await;
+        self.shared.standing.set_leading(led.is_ok());
+        match led {
+            // Another candidate won.
+            Err(StartError::TakenOver) => Ok(()),
+            led => led,
+        }
+    }
+
+    /// Once per heartbeat: notices a later controller, finishes what a failure left undone, and
+    /// balances the brokers.
+    async fn tick(&mut self) {
+        let Some(controller) = &mut self.controller else {
+            return;
+        };
+        let checked = controller.check().await;
+        controller.settle_all().await;
+        controller.plan_balancing();
+        match controller.follow().await {
             Ok(true) => self.show(),
             Ok(false) => {}
             Err(error) => tracing::warn!(%error, "failed to read the cluster assignment"),
         }
-        if let Err(error) = self.commit().await {
-            tracing::debug!(%error, "failed to update the cluster assignment");
-            refused.get_or_insert(error);
+        let error = checked.and(self.commit().await).err();
+        (self.shared.standing).wrote(Writer::Controller, error.as_ref());
+        if error == Some(OwnedError::Stale) {
+            self.deposed().await;
         }
-        self.show_refused(refused.as_ref());
-    }
-
-    /// Shows what the volume did not take, but for what is told elsewhere: that another process has
-    /// taken over, and a full disk.
-    fn show_refused(&mut self, refused: Option<&OwnedError>) {
-        let refused = refused.filter(|error| !is_full(error) && **error != OwnedError::Stale);
-        if refused.is_none() && self.refusal.end() {
-            tracing::info!("heartbeat and assignment writes to the volume have recovered");
-        }
-        let refused = refused.map(ToString::to_string);
-        self.refused.send_if_modified(|held| {
-            let changed = *held != refused;
-            *held = refused;
-            changed
-        });
     }
 
     /// Takes commands as long as there are some, and writes the assignment once for all of them.
     /// Whether the node has stopped.
     async fn batch(&mut self, first: Command, commands: &mut mpsc::Receiver<Command>) -> bool {
-        self.controller.settle_all().await;
+        if let Some(controller) = &mut self.controller {
+            controller.settle_all().await;
+        }
         let mut pending = Vec::new();
         let mut next = Some(first);
         let mut stop = None;
@@ -178,57 +237,22 @@ impl Node {
         while let Some(command) = next.take() {
             taken += 1;
             match command {
-                Command::Create(new, reply) => {
-                    let outcome = self.controller.create(new).await;
-                    pending.push(Pending::Changed(outcome, reply));
-                }
-                Command::AlterConfigs(id, configs, reply) => {
-                    let outcome = self.controller.alter_configs(id, configs).await;
-                    pending.push(Pending::Changed(outcome, reply));
-                }
-                Command::AddPartitions(id, total, reply) => {
-                    let outcome = self.controller.add_partitions(id, total).await;
-                    pending.push(Pending::Changed(outcome, reply));
-                }
-                Command::Finalize(levels, reply) => {
-                    let outcome = self.controller.finalize(levels).await;
-                    pending.push(Pending::OfCluster(outcome, reply));
-                }
-                Command::AlterBroker(broker, configs, reply) => {
-                    let outcome = self.controller.alter_broker(broker, configs).await;
-                    pending.push(Pending::OfCluster(outcome, reply));
-                }
-                Command::Delete(id, reply) => {
-                    let outcome = self.controller.delete(id).await;
-                    pending.push(Pending::Deleted(outcome, reply));
-                }
-                Command::ReadPartition(log, reply) => {
-                    let view = self.view.borrow().clone();
-                    answer(reply, self.partitions.read(&self.files, &view, log).await);
-                }
-                Command::WritePartition(log, file, reply) => {
-                    let view = self.view.borrow().clone();
-                    let wrote = self.partitions.write(&self.files, &view, log, *file);
-                    answer(reply, wrote.await);
-                }
-                Command::Damaged(path, why, reply) => {
-                    self.files.damaged_in_store(&path, why).await;
-                    answer(reply, ());
-                }
-                Command::Drain(reply) => {
-                    self.controller.set_health(Health::Draining);
-                    let outcome = self.commit().await.map_err(NodeError::from);
-                    answer(reply, outcome);
-                }
                 Command::Stop(reply) => stop = Some(reply),
+                command => pending.extend(self.apply(command).await),
             }
             if stop.is_none() && taken < BATCH_MAX {
                 next = commands.try_recv().ok();
             }
         }
-        let outcome = self.commit().await;
+        if pending.iter().any(Pending::found_another_controller) {
+            self.deposed().await;
+        }
+        let outcome = match self.controller {
+            Some(_) => self.commit().await,
+            None => Err(OwnedError::Stale),
+        };
         for pending in pending {
-            self.conclude(pending, outcome.as_ref().err());
+            pending.conclude(&outcome);
         }
         if let Some(reply) = stop {
             let outcome = self.stop().await;
@@ -238,66 +262,119 @@ impl Node {
         false
     }
 
-    fn conclude(&mut self, pending: Pending, failure: Option<&OwnedError>) {
-        let stale = |outcome: &TopicError| *outcome == TopicError::NotController;
-        match pending {
-            Pending::Changed(outcome, reply) => {
-                let outcome = outcome.and_then(|topic| match failure {
-                    None => Ok(topic),
-                    Some(error) => Err(behind(error)),
-                });
-                if outcome.as_ref().err().is_some_and(stale) {
-                    self.note(&OwnedError::Stale);
-                }
-                answer(reply, outcome);
+    /// Carries out one command. A change of the cluster is returned, to be answered after commit.
+    async fn apply(&mut self, command: Command) -> Option<Pending> {
+        let (files, view) = (&self.shared.files, self.shared.view.borrow().clone());
+        let controller = self.controller.as_mut();
+        match command {
+            Command::Topic(change, reply) => {
+                let outcome = match (controller, change) {
+                    (None, _) => Err(TopicError::NotController),
+                    (Some(it), TopicChange::Create(new)) => it.create(new).await,
+                    (Some(it), TopicChange::AlterConfigs(id, new)) => {
+                        it.alter_configs(id, new).await
+                    }
+                    (Some(it), TopicChange::AddPartitions(id, n)) => it.add_partitions(id, n).await,
+                };
+                return Some(Pending::Changed(outcome, reply));
             }
-            Pending::Deleted(outcome, reply) => {
-                let outcome = outcome.and_then(|()| match failure {
-                    None => Ok(()),
-                    Some(error) => Err(behind(error)),
-                });
-                if outcome.as_ref().err().is_some_and(stale) {
-                    self.note(&OwnedError::Stale);
-                }
-                answer(reply, outcome);
+            Command::Delete(id, reply) => {
+                let outcome = match controller {
+                    Some(controller) => controller.delete(id).await,
+                    None => Err(TopicError::NotController),
+                };
+                return Some(Pending::Deleted(outcome, reply));
             }
-            Pending::OfCluster(outcome, reply) => {
-                let outcome = outcome.and_then(|()| match failure {
-                    None => Ok(()),
-                    Some(error) => Err(NodeError::from(error.clone())),
-                });
-                if outcome == Err(NodeError::Fenced) {
-                    self.note(&OwnedError::Stale);
-                }
-                answer(reply, outcome);
+            Command::Finalize(levels, reply) => {
+                let outcome = match controller {
+                    Some(controller) => controller.finalize(levels).await,
+                    None => Err(NodeError::Fenced),
+                };
+                return Some(Pending::OfCluster(outcome, reply));
             }
+            Command::AlterBroker(broker, configs, reply) => {
+                let outcome = match controller {
+                    Some(controller) => controller.alter_broker(broker, configs).await,
+                    None => Err(NodeError::Fenced),
+                };
+                return Some(Pending::OfCluster(outcome, reply));
+            }
+            Command::ReadPartition(log, reply) => {
+                answer(reply, self.partitions.read(files, &view, log).await);
+            }
+            Command::WritePartition(log, file, reply) => {
+                answer(reply, self.partitions.write(files, &view, log, *file).await);
+            }
+            Command::Damaged(path, why, reply) => {
+                files.damaged_in_store(&path, why).await;
+                answer(reply, ());
+            }
+            Command::Drain(reply) => {
+                self.orders.send(Order::Drain).unwrap_or_default();
+                let outcome = self.announce(Health::Draining).await;
+                answer(reply, outcome.map_err(NodeError::from));
+            }
+            Command::Stop(_) => {}
         }
+        None
+    }
+
+    /// Writes this broker's health into the assignment, if it is the controller.
+    async fn announce(&mut self, health: Health) -> Result<(), OwnedError> {
+        if let Some(controller) = &mut self.controller {
+            controller.set_health(health);
+        }
+        self.commit().await
     }
 
     /// Writes the assignment if it is behind, then shows readers what it says.
     async fn commit(&mut self) -> Result<(), OwnedError> {
-        let outcome = self.controller.commit().await;
+        let Some(controller) = &mut self.controller else {
+            return Ok(());
+        };
+        let outcome = controller.commit().await;
         match &outcome {
             Ok(true) => self.show(),
             Ok(false) => {}
-            Err(error) => self.note(error),
+            Err(OwnedError::Stale) => self.deposed().await,
+            Err(error) => self.shared.standing.wrote(Writer::Controller, Some(error)),
         }
         outcome.map(|_| ())
     }
 
     /// Shows readers what the controller knows.
     fn show(&self) {
-        if let Some(view) = self.controller.view() {
-            self.view.send_replace(Arc::new(view));
+        if let Some(view) = self.controller.as_ref().and_then(Controller::view) {
+            standing::show(&self.shared.view, view);
+        }
+    }
+
+    /// Another process is the controller. This one follows it, unless it cannot share the volume or
+    /// has been replaced.
+    async fn deposed(&mut self) {
+        let standing = &self.shared.standing;
+        if self.shared.ports.sharing().is_none() {
+            return standing.fence();
+        }
+        if self.controller.take().is_none() {
+            return;
+        }
+        standing.set_leading(false);
+        standing.wrote(Writer::Controller, None);
+        if self.claim.check().await == Err(OwnedError::Stale) {
+            standing.fence();
+        } else {
+            tracing::info!("another broker has become the controller");
         }
     }
 
     /// Gives up what this broker owns, so that the next process starts at once.
-    async fn stop(&mut self) -> Result<(), OwnedError> {
-        self.controller.set_health(Health::Dead);
-        let given_up = self.commit().await;
-        let stopped = self.heartbeat.stopped(&self.claim).await;
-        self.status.send_if_modified(|status| {
+    pub(super) async fn stop(&mut self) -> Result<(), OwnedError> {
+        let given_up = self.announce(Health::Dead).await;
+        let (reply, stopped) = oneshot::channel();
+        self.orders.send(Order::Stop(reply)).unwrap_or_default();
+        let stopped = stopped.await.unwrap_or(Ok(()));
+        self.shared.standing.status.send_if_modified(|status| {
             let running = *status == NodeStatus::Running;
             if running {
                 *status = NodeStatus::Stopped;
@@ -306,43 +383,34 @@ impl Node {
         });
         given_up.and(stopped)
     }
+}
 
-    /// Tells everyone when a later process owns what this one owned.
-    fn note(&mut self, error: &OwnedError) {
-        match error {
-            OwnedError::Stale => {
-                let changed = self.status.send_if_modified(|status| {
-                    let running = *status == NodeStatus::Running;
-                    *status = NodeStatus::Fenced;
-                    running
-                });
-                if changed {
-                    // Whoever ends the process for it says so as an error.
-                    tracing::warn!("another broker process has taken over; this process is fenced");
-                }
+impl Pending {
+    fn found_another_controller(&self) -> bool {
+        matches!(
+            self,
+            Self::Changed(Err(TopicError::NotController), _)
+                | Self::Deleted(Err(TopicError::NotController), _)
+                | Self::OfCluster(Err(NodeError::Fenced), _)
+        )
+    }
+
+    /// Answers, given what became of the assignment.
+    fn conclude(self, committed: &Result<(), OwnedError>) {
+        let of_topic = committed.as_ref().map_err(behind).copied();
+        match self {
+            Self::Changed(outcome, reply) => {
+                answer(reply, outcome.and_then(|topic| of_topic.map(|()| topic)));
             }
-            // A full disk is said once.
-            error if is_full(error) => {
-                tracing::debug!(%error, "failed to write a heartbeat or assignment");
-            }
-            error if self.refusal.is_due(self.env.clock.monotonic()) => tracing::warn!(
-                %error,
-                "failed to write a heartbeat or assignment to the volume; make the file system \
-                 writable, then check /readyz"
-            ),
-            error => {
-                tracing::debug!(%error, "failed to write a heartbeat or assignment");
+            Self::Deleted(outcome, reply) => answer(reply, outcome.and(of_topic)),
+            Self::OfCluster(outcome, reply) => {
+                answer(
+                    reply,
+                    outcome.and(committed.clone().map_err(NodeError::from)),
+                );
             }
         }
     }
-}
-
-fn is_full(error: &OwnedError) -> bool {
-    use OwnedError::{MaybeApplied, NotApplied};
-    matches!(
-        error,
-        NotApplied(VolumeError::NoSpace { .. }) | MaybeApplied(VolumeError::NoSpace { .. })
-    )
 }
 
 /// A topic change that took effect while the assignment did not follow.

@@ -1,16 +1,17 @@
 //! Which broker owns what: the controller's rule, as a pure function from the assignment before.
 //!
-//! Slot n belongs to `sorted_brokers[n % N]`, counting dead brokers too, or to the next alive one
-//! behind it. Shards follow the same rule, and a partition is led by the owner of its shard. Every
-//! change of an owner raises the epoch by one; no epoch is ever lowered.
+//! Slots and shards are placed by [`balance`], and a partition is led by the owner of its shard.
+//! Every change of an owner raises the epoch by one; no epoch is ever lowered.
 
 use std::collections::BTreeMap;
 
 use store_adapter::ids::{BrokerId, ShardId};
 
+use super::balance;
+use super::membership::Member;
 use super::view::TopicIndex;
 use crate::volume::format::{
-    AssignmentFile, BrokerEntry, Extra, Health, Listener, PartitionEntry, Role, SlotEntry, rfc3339,
+    AssignmentFile, BrokerEntry, Extra, Health, PartitionEntry, Role, SlotEntry, rfc3339,
 };
 
 /// Epoch of a slot or shard that never had an owner. 0 is the lowest coordinator epoch, which
@@ -19,15 +20,20 @@ const FIRST_SLOT_EPOCH: u32 = 1;
 /// Epoch of a new partition, as in Kafka.
 const FIRST_LEADER_EPOCH: u32 = 0;
 
+/// Shards per live broker of a cluster, so that the load of a dead broker can be divided.
+const SHARDS_PER_BROKER: usize = 4;
+
 /// What the next assignment is made of.
 #[derive(Debug)]
 pub(super) struct Inputs<'a> {
-    /// The controller, which is alone.
+    /// The controller.
     pub(super) controller: BrokerId,
-    /// Its health.
-    pub(super) health: Health,
-    /// What clients of it are told.
-    pub(super) listeners: &'a [Listener],
+    /// The registered brokers. Any other is dead.
+    pub(super) members: &'a [Member],
+    /// Whether the volume is shared.
+    pub(super) is_shared: bool,
+    /// Whether to even out the load: all slots, and one shard.
+    pub(super) balance: bool,
     /// The controller's epoch; higher than every earlier one.
     pub(super) controller_epoch: u64,
     /// Wall-clock time, ms.
@@ -36,8 +42,6 @@ pub(super) struct Inputs<'a> {
     pub(super) txn_slots: u32,
     /// Group slots of the cluster.
     pub(super) group_slots: u32,
-    /// The fewest shards.
-    pub(super) shards_min: u32,
     /// Every topic.
     pub(super) topics: &'a TopicIndex,
 }
@@ -46,10 +50,23 @@ pub(super) struct Inputs<'a> {
 pub(super) fn next(old: Option<&AssignmentFile>, inputs: &Inputs<'_>) -> AssignmentFile {
     let at = rfc3339(inputs.now_ms);
     let brokers = brokers(old.map_or(&[], |old| &old.brokers), inputs, &at);
-    let slots = |old: Option<&Vec<SlotEntry>>, count: u32| {
-        next_slots(old.map_or(&[], Vec::as_slice), count, &brokers)
+    let alive = brokers.iter().filter(|entry| entry.health == Health::Alive);
+    let alive: Vec<BrokerId> = alive.map(|entry| entry.id).collect();
+    let place = |old: Option<&Vec<SlotEntry>>, count: u32, are_shards: bool| {
+        let old = old.map_or(&[][..], Vec::as_slice);
+        let count = old.len().max(usize::try_from(count).unwrap_or(0));
+        let mut owners: Vec<_> = (0..count).map(|n| Some(old.get(n)?.broker)).collect();
+        let (weights, moves) = if are_shards {
+            (inputs.topics.partitions_by_shard(count), 1)
+        } else {
+            (Vec::new(), count)
+        };
+        let moves = if inputs.balance { moves } else { 0 };
+        balance::place(&mut owners, &weights, &alive, moves);
+        next_slots(old, &owners, inputs.controller)
     };
-    let shards = slots(old.map(|old| &old.shards), shard_count(inputs));
+    let slots = |old, count| place(old, count, false);
+    let shards = place(old.map(|old| &old.shards), shard_count(inputs), true);
     AssignmentFile {
         controller_epoch: inputs.controller_epoch,
         assignment_version: old.map_or(0, |old| old.assignment_version) + 1,
@@ -68,60 +85,65 @@ pub(super) fn next(old: Option<&AssignmentFile>, inputs: &Inputs<'_>) -> Assignm
 fn shard_count(inputs: &Inputs<'_>) -> u32 {
     let used = inputs.topics.iter().flat_map(|topic| &topic.shards);
     let used = used.map(|shard| shard.0.saturating_add(1)).max();
-    inputs.shards_min.max(1).max(used.unwrap_or(0))
+    let live = || inputs.members.iter().filter(|member| member.is_live());
+    let wanted = live().map(|member| member.shards).max();
+    let shared = Some(live().count()).filter(|live| *live > 1);
+    let shared = shared.and_then(|live| u32::try_from(live * SHARDS_PER_BROKER).ok());
+    used.max(wanted).max(shared).unwrap_or(0).max(1)
 }
 
-/// Every broker that was ever listed, and the controller; all others are dead, for it is alone.
+/// Every broker that was ever listed. One whose health is not known yet keeps its entry.
 fn brokers(old: &[BrokerEntry], inputs: &Inputs<'_>, at: &str) -> Vec<BrokerEntry> {
     let mut brokers: BTreeMap<BrokerId, BrokerEntry> = BTreeMap::new();
     for entry in old {
         let mut entry = entry.clone();
-        entry.health = Health::Dead;
+        let member = inputs.members.iter().find(|member| member.id == entry.id);
+        if member.is_none_or(|member| member.health.is_some()) {
+            entry.health = Health::Dead;
+        }
         brokers.insert(entry.id, entry);
     }
-    let own = brokers.remove(&inputs.controller);
-    let own = BrokerEntry {
-        id: inputs.controller,
-        health: inputs.health,
-        last_seen: at.into(),
-        listeners: inputs.listeners.to_vec(),
-        extra: own.map(|own| own.extra).unwrap_or_default(),
-    };
-    brokers.insert(inputs.controller, own);
+    for member in inputs.members {
+        let is_listed = member.is_live() || member.id == inputs.controller;
+        let Some(health) = member.health.filter(|_| is_listed) else {
+            continue;
+        };
+        let old = brokers.remove(&member.id);
+        let mut entry = BrokerEntry {
+            id: member.id,
+            health,
+            last_seen: at.into(),
+            listeners: member.listeners.clone(),
+            extra: old.map(|old| old.extra).unwrap_or_default(),
+        };
+        entry.set_instance(inputs.is_shared.then_some(member.instance));
+        brokers.insert(member.id, entry);
+    }
     brokers.into_values().collect()
 }
 
-/// The owner of slot `n`. A draining broker keeps what it has until it is dead; when all are, the
-/// last owner stays on record.
-fn place(n: u32, brokers: &[BrokerEntry]) -> Option<BrokerId> {
-    let count = brokers.len();
-    let first = usize::try_from(n).unwrap_or(usize::MAX) % count.max(1);
-    let order = brokers.iter().cycle().skip(first).take(count);
-    order
-        .filter(|broker| broker.health != Health::Dead)
-        .map(|broker| broker.id)
-        .next()
-}
-
-fn next_slots(old: &[SlotEntry], count: u32, brokers: &[BrokerEntry]) -> Vec<SlotEntry> {
-    let count = count.max(u32::try_from(old.len()).unwrap_or(u32::MAX));
+/// When no broker is alive, the last owner stays on record, and a new area goes to `controller`.
+fn next_slots(
+    old: &[SlotEntry],
+    owners: &[Option<BrokerId>],
+    controller: BrokerId,
+) -> Vec<SlotEntry> {
     let mut before = old.iter();
-    let slot = |n: u32| -> Option<SlotEntry> {
+    let slot = |(slot, owner): (u32, &Option<BrokerId>)| {
         let before = before.next();
-        let owner = place(n, brokers).or_else(|| before.map(|before| before.broker))?;
         let (broker, epoch) = raise(
             before.map(|before| (before.broker, before.epoch)),
-            owner,
+            owner.unwrap_or(controller),
             FIRST_SLOT_EPOCH,
         );
-        Some(SlotEntry {
-            slot: n,
+        SlotEntry {
+            slot,
             broker,
             epoch,
             extra: before.map(|old| old.extra.clone()).unwrap_or_default(),
-        })
+        }
     };
-    (0..count).map_while(slot).collect()
+    (0..).zip(owners).map(slot).collect()
 }
 
 /// The owner with its epoch: kept when the owner stays, raised when it changes.
@@ -180,6 +202,7 @@ mod tests {
 
     use uuid::Uuid;
 
+    use super::super::liveness::tests::member;
     use super::super::view::Topic;
     use super::*;
 
@@ -199,13 +222,13 @@ mod tests {
     fn inputs(topics: &TopicIndex, controller: i32, epoch: u64) -> Inputs<'_> {
         Inputs {
             controller: BrokerId(controller),
-            health: Health::Alive,
-            listeners: &[],
+            members: vec![member(controller, Some(Health::Alive))].leak(),
+            is_shared: false,
+            balance: false,
             controller_epoch: epoch,
             now_ms: 0,
             txn_slots: 50,
             group_slots: 50,
-            shards_min: 2,
             topics,
         }
     }
@@ -249,7 +272,7 @@ mod tests {
         let topics = topics(&[("a", &[0])]);
         let first = next(None, &inputs(&topics, 0, 1));
         let stopped = Inputs {
-            health: Health::Dead,
+            members: &[member(0, Some(Health::Dead))],
             ..inputs(&topics, 0, 1)
         };
         let second = next(Some(&first), &stopped);
@@ -279,21 +302,27 @@ mod tests {
     }
 
     #[test]
-    fn slots_follow_the_sorted_brokers_and_skip_dead_ones() {
-        let broker = |id, health| BrokerEntry {
-            id: BrokerId(id),
-            health,
-            last_seen: serde_json::Value::Null,
-            listeners: Vec::new(),
-            extra: Extra::new(),
+    fn a_second_broker_gets_new_shards_and_later_those_of_a_draining_one() {
+        use Health::{Alive, Draining};
+        let topics = topics(&[("a", &[0, 0, 0])]);
+        let with = |old: &AssignmentFile, health: [Option<Health>; 2]| {
+            let members = [member(0, health[0]), member(1, health[1])];
+            let inputs = Inputs {
+                members: &members,
+                ..inputs(&topics, 0, 1)
+            };
+            next(Some(old), &inputs)
         };
-        let brokers = [
-            broker(1, Health::Alive),
-            broker(4, Health::Dead),
-            broker(7, Health::Draining),
-        ];
-        let placed: Vec<_> = (0..6).map(|n| place(n, &brokers).unwrap().0).collect();
-        assert_eq!(placed, [1, 7, 7, 1, 7, 7]);
-        assert_eq!(place(0, &[broker(1, Health::Dead)]), None);
+        let lone = next(None, &inputs(&topics, 0, 1));
+        assert_eq!(with(&lone, [Some(Alive), None]).brokers.len(), 1);
+        let joined = with(&lone, [Some(Alive), Some(Alive)]);
+        let brokers: Vec<i32> = joined.shards.iter().map(|shard| shard.broker.0).collect();
+        assert_eq!(brokers, [0, 0, 1, 1, 0, 1, 0, 1]);
+        assert_eq!(joined.txn_slots, lone.txn_slots);
+        assert_eq!(with(&joined, [Some(Alive), None]).shards, joined.shards);
+        let drained = with(&joined, [Some(Draining), Some(Alive)]);
+        assert_eq!(owners(&drained.txn_slots), [(1, 2); 50]);
+        let leaders = drained.partitions.iter().map(|p| (p.broker.0, p.epoch));
+        assert_eq!(leaders.collect::<Vec<_>>(), [(1, 1); 3]);
     }
 }

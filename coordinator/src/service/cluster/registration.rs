@@ -13,17 +13,18 @@ use serde_json::Value;
 use store_adapter::ids::BrokerId;
 use store_adapter::local::Host;
 use store_adapter::volume::owned::{Claim, OwnedError};
-use store_adapter::volume::{VolumeError, VolumeFile};
+use store_adapter::volume::{DirEntry, VolumeError};
 
-use super::NodeConfig;
+use super::boot::Ports;
 use super::error::StartError;
 use super::files::Files;
-use crate::volume::format::{self, Extra, Format, FormatError, Registration};
+use super::liveness::{Others, Watched};
+use super::membership;
+use super::watcher::HEARTBEAT;
+use crate::volume::format::{self, Extra, Format, FormatError, MemberInfo, Registration};
 use crate::volume::layout::{self, Place};
 
-/// How long a heartbeat is watched: twice its period.
-const WATCH: Duration = Duration::from_secs(2);
-/// How often it is looked at meanwhile.
+/// How often a heartbeat is read while it is watched.
 const WATCH_STEP: Duration = Duration::from_millis(100);
 
 /// The field of a registration with [`Host::pid_namespace`].
@@ -62,41 +63,92 @@ fn judge(found: &Registration, host: &dyn Host) -> Verdict {
 /// A registration file as it was found: parsed, or its damaged bytes.
 type Found = Result<Registration, Bytes>;
 
-/// Refuses to start when this broker, or another one of the volume, is running already. Returns
-/// the highest heartbeat counter of this broker that was seen.
-pub(super) async fn refuse_double_start(files: &Files, host: &dyn Host) -> Result<u64, StartError> {
+/// What the registrations on the volume mean for a broker that may start.
+#[derive(Debug, Default)]
+pub(super) struct Survey {
+    /// The highest heartbeat counter of this broker's earlier processes.
+    pub(super) counter: u64,
+    pub(super) others: Others,
+}
+
+impl Survey {
+    /// Records a running broker, or rejects the start because of it.
+    fn runs(&mut self, ports: &Ports, found: Registration) -> Result<(), StartError> {
+        let (broker, host, pid) = (found.id, found.host.clone(), found.pid);
+        if broker == ports.config.broker_id {
+            return Err(StartError::RunsAlready { broker, host, pid });
+        }
+        let Some(own) = &ports.membership else {
+            return Err(StartError::NotAlone { broker, host, pid });
+        };
+        let (own, listeners) = (own.info(&ports.config), &ports.config.listeners);
+        if let Some(why) = membership::conflict(&own, listeners, &found) {
+            return Err(StartError::CannotJoin { broker, why });
+        }
+        self.others.insert(broker, Watched::beating(found));
+        Ok(())
+    }
+}
+
+/// Finds out which brokers run. Fails if this one does, or one that it cannot join. A process that
+/// cannot be seen from this host is watched for two of its heartbeats.
+pub(super) async fn survey(files: &Files, ports: &Ports) -> Result<Survey, StartError> {
     let before = read_all(files).await?;
-    let mut watched: BTreeMap<BrokerId, &Found> = BTreeMap::new();
-    for (id, found) in &before {
-        match found
-            .as_ref()
-            .map_or(Verdict::Watch, |reg| judge(reg, host))
-        {
-            Verdict::Gone => {}
-            Verdict::Runs => return Err(refusal(files.broker, *id, found)),
-            Verdict::Watch => {
-                watched.insert(*id, found);
+    let mut survey = Survey {
+        counter: counter_of(before.get(&files.broker)),
+        others: Others::new(),
+    };
+    let mut watched: BTreeMap<BrokerId, Found> = BTreeMap::new();
+    for (id, found) in before {
+        let verdict = found.as_ref().map(|found| judge(found, &*ports.host));
+        match (verdict.unwrap_or(Verdict::Watch), found) {
+            (Verdict::Runs, Ok(found)) => survey.runs(ports, found)?,
+            (Verdict::Gone, Ok(found)) => {
+                drop(survey.others.insert(id, silent(found, Duration::MAX)));
             }
+            (_, found) => drop(watched.insert(id, found)),
         }
     }
-    let mut counter = counter_of(before.get(&files.broker));
     let mut waited = Duration::ZERO;
-    while !watched.is_empty() && waited < WATCH {
+    while watched.values().any(|found| waited < 2 * period(found)) {
         files.clock.sleep(WATCH_STEP).await;
         waited += WATCH_STEP;
-        for (id, before) in &watched {
-            let Some(now) = read_one(files, *id).await? else {
-                continue;
-            };
-            if &now != *before && now.as_ref().is_ok_and(|now| !now.stopped) {
-                return Err(refusal(files.broker, *id, &now));
+        for (id, before) in watched.clone() {
+            let now = read_one(files, id).await?;
+            if id == files.broker {
+                survey.counter = survey.counter.max(counter_of(now.as_ref()));
             }
-            if *id == files.broker {
-                counter = counter.max(counter_of(Some(&now)));
+            if let Some(Ok(now)) = now.filter(|now| *now != before) {
+                watched.remove(&id);
+                if now.stopped {
+                    survey.others.insert(id, silent(now, Duration::MAX));
+                } else {
+                    survey.runs(ports, now)?;
+                }
             }
         }
     }
-    Ok(counter)
+    let unknown = watched.into_iter();
+    (survey.others)
+        .extend(unknown.filter_map(|(id, found)| Some((id, silent(found.ok()?, waited)))));
+    survey.others.remove(&files.broker);
+    Ok(survey)
+}
+
+fn silent(registration: Registration, silent: Duration) -> Watched {
+    Watched {
+        registration,
+        silent,
+        seen: false,
+    }
+}
+
+/// The interval between the heartbeats of a registration.
+fn period(found: &Found) -> Duration {
+    let member = found.as_ref().ok().and_then(Registration::member);
+    member.map_or(HEARTBEAT, |member| {
+        Duration::from_millis(member.heartbeat_ms)
+    })
 }
 
 fn counter_of(found: Option<&Found>) -> u64 {
@@ -105,25 +157,19 @@ fn counter_of(found: Option<&Found>) -> u64 {
         .map_or(0, |registration| registration.counter)
 }
 
-fn refusal(own: BrokerId, broker: BrokerId, found: &Found) -> StartError {
-    let (host, pid) = found.as_ref().map_or_else(
-        |_| ("unknown".to_owned(), 0),
-        |found| (found.host.clone(), found.pid),
-    );
-    if own == broker {
-        StartError::RunsAlready { broker, host, pid }
-    } else {
-        StartError::NotAlone { broker, host, pid }
-    }
+/// The brokers that a listing of their directory names.
+pub(super) fn ids(listed: &[DirEntry]) -> impl Iterator<Item = BrokerId> {
+    let place = |entry: &DirEntry| Place::parse(&layout::brokers_dir().join(&entry.name));
+    listed.iter().filter_map(move |entry| match place(entry) {
+        Some(Place::Broker(id)) => Some(id),
+        _ => None,
+    })
 }
 
-async fn read_all(files: &Files) -> Result<BTreeMap<BrokerId, Found>, StartError> {
+pub(super) async fn read_all(files: &Files) -> Result<BTreeMap<BrokerId, Found>, StartError> {
     let mut all = BTreeMap::new();
-    for entry in files.fresh_list(&layout::brokers_dir()).await? {
-        let path = layout::brokers_dir().join(&entry.name);
-        let Some(Place::Broker(id)) = Place::parse(&path) else {
-            continue;
-        };
+    let listed = files.fresh_list(&layout::brokers_dir()).await?;
+    for id in ids(&listed) {
         if let Some(found) = read_one(files, id).await? {
             all.insert(id, found);
         }
@@ -133,7 +179,7 @@ async fn read_all(files: &Files) -> Result<BTreeMap<BrokerId, Found>, StartError
 
 /// Reads a registration without owning it. Damage is no reason not to start: the file is made anew
 /// and says nothing that is needed.
-async fn read_one(files: &Files, id: BrokerId) -> Result<Option<Found>, VolumeError> {
+pub(super) async fn read_one(files: &Files, id: BrokerId) -> Result<Option<Found>, VolumeError> {
     let path = Place::Broker(id).path();
     let bytes = match files.volume.read(&path, Registration::LEN_MAX).await {
         Ok(bytes) => bytes,
@@ -146,11 +192,11 @@ async fn read_one(files: &Files, id: BrokerId) -> Result<Option<Found>, VolumeEr
 /// Writes this process's registration. `counter` is the last one of an earlier process.
 pub(super) async fn register(
     files: &Files,
-    claim: &Claim,
-    host: &dyn Host,
-    config: &NodeConfig,
+    claim: &Arc<Claim>,
+    ports: &Ports,
     counter: u64,
 ) -> Result<Heartbeat, StartError> {
+    let (host, config) = (&ports.host, &ports.config);
     let path = Place::Broker(config.broker_id).path();
     // Read for its unknown fields; a damaged one is copied and reported here.
     let old: Option<Registration> = match files.read(claim, &path).await {
@@ -163,7 +209,7 @@ pub(super) async fn register(
         namespace if namespace.is_empty() => extra.remove(PID_NAMESPACE),
         namespace => extra.insert(PID_NAMESPACE.to_owned(), namespace.into()),
     };
-    let registration = Registration {
+    let mut registration = Registration {
         id: config.broker_id,
         instance: claim.epoch().instance,
         counter: counter.saturating_add(1),
@@ -176,84 +222,106 @@ pub(super) async fn register(
         stopped: false,
         extra,
     };
-    let body = padded(&registration).map_err(|error| StartError::Damaged {
-        path: path.to_string(),
-        why: error.to_string(),
-    })?;
-    claim.replace(&path, body).await?;
+    let member = ports.membership.as_ref().map(|own| own.info(config));
+    registration.set_member(member.as_ref());
+    claim.replace(&path, padded(&registration)?).await?;
     Ok(Heartbeat {
         registration,
-        file: None,
+        claim: claim.clone(),
+        edited: false,
     })
 }
 
 /// The body, with blanks in the place of the digits that the counter may still get: overwritten in
 /// place, it always has the same length.
-fn padded(registration: &Registration) -> Result<Bytes, FormatError> {
+fn padded(registration: &Registration) -> Result<Bytes, OwnedError> {
     const DIGITS_MAX: usize = 20;
-    let mut body = format::encode(registration)?.to_vec();
+    let body = format::encode(registration).map_err(|error| damaged(registration, &error))?;
+    let mut body = body.to_vec();
     let digits = registration.counter.to_string().len();
     body.resize(body.len() + DIGITS_MAX.saturating_sub(digits), b' ');
     Ok(body.into())
 }
 
+fn damaged(registration: &Registration, error: &FormatError) -> OwnedError {
+    OwnedError::Damaged {
+        path: Place::Broker(registration.id).path().to_string(),
+        why: error.to_string(),
+    }
+}
+
 /// The heartbeat of this process.
 #[derive(Debug)]
 pub(super) struct Heartbeat {
+    /// What the file should contain.
     registration: Registration,
-    /// The file that this process registered with. Once a later process has registered it is no
-    /// longer the one of that name, and writing to it changes nothing.
-    file: Option<Arc<dyn VolumeFile>>,
+    claim: Arc<Claim>,
+    edited: bool,
 }
 
 impl Heartbeat {
-    /// Raises the counter by an overwrite in place, without fsync.
-    pub(super) async fn beat(&mut self, files: &Files) -> Result<(), OwnedError> {
-        let file = match self.file.take() {
-            Some(file) => file,
-            None => self.open(files).await?,
-        };
-        self.registration.counter = self.registration.counter.saturating_add(1);
-        let path = Place::Broker(self.registration.id).path();
-        let body = padded(&self.registration).map_err(|error| OwnedError::Damaged {
-            path: path.to_string(),
-            why: error.to_string(),
-        })?;
-        let wrote = file.write_at(0, &[body]).await;
-        wrote.map_err(OwnedError::MaybeApplied)?;
-        self.file = Some(file);
-        Ok(())
+    pub(super) fn registration(&self) -> &Registration {
+        &self.registration
     }
 
-    /// Opens the file, and makes sure that it is this process's before anything is written.
-    async fn open(&self, files: &Files) -> Result<Arc<dyn VolumeFile>, OwnedError> {
+    /// Changes what the next heartbeat tells the other brokers.
+    pub(super) fn edit(&mut self, edit: impl FnOnce(&mut MemberInfo)) {
+        if let Some(mut member) = self.registration.member() {
+            edit(&mut member);
+            self.registration.set_member(Some(&member));
+            self.edited = true;
+        }
+    }
+
+    /// Whether there was an edit since the last call.
+    pub(super) fn take_edited(&mut self) -> bool {
+        std::mem::take(&mut self.edited)
+    }
+
+    /// Raises the counter, writes any edit, and checks that no later process has replaced this one.
+    /// With `repair`, a missing or corrupt registration is written again.
+    pub(super) async fn beat(&mut self, files: &Files, repair: bool) -> Result<(), OwnedError> {
+        self.registration.counter = self.registration.counter.saturating_add(1);
+        let raised = self.raise(files).await;
+        self.claim.check().await?;
+        match raised {
+            Ok(found) if found == self.registration => return Ok(()),
+            Ok(_) => {}
+            Err(
+                OwnedError::Damaged { .. } | OwnedError::NotApplied(VolumeError::NotFound { .. }),
+            ) if repair => {}
+            Err(error) => return Err(error),
+        }
+        let path = Place::Broker(self.registration.id).path();
+        self.claim.replace(&path, padded(&self.registration)?).await
+    }
+
+    /// Overwrites the counter in place, which needs neither free space nor an fsync, and returns
+    /// what the file contains. Closing the file is what makes the write visible to other NFS hosts.
+    async fn raise(&self, files: &Files) -> Result<Registration, OwnedError> {
         let path = Place::Broker(self.registration.id).path();
         let file = files.volume.open_write(&path).await;
         let file = file.map_err(OwnedError::NotApplied)?;
         let len = file.size().await.map_err(OwnedError::NotApplied)?;
-        let len = len.min(Registration::LEN_MAX);
-        let len = usize::try_from(len).unwrap_or(usize::MAX);
-        let bytes = file.read_at(0, len).await;
-        let bytes = bytes.map_err(OwnedError::NotApplied)?;
-        match format::decode::<Registration>(&bytes) {
-            Ok(found) if found.instance == self.registration.instance => Ok(file),
-            Ok(_) => Err(OwnedError::Stale),
-            Err(error) => Err(OwnedError::Damaged {
-                path: path.to_string(),
-                why: error.to_string(),
-            }),
+        let len = usize::try_from(len.min(Registration::LEN_MAX)).unwrap_or(usize::MAX);
+        let bytes = file.read_at(0, len).await.map_err(OwnedError::NotApplied)?;
+        let found = format::decode::<Registration>(&bytes);
+        let mut found = found.map_err(|error| damaged(&self.registration, &error))?;
+        if found.instance != self.registration.instance {
+            return Err(OwnedError::Stale);
         }
+        found.counter = self.registration.counter;
+        let wrote = file.write_at(0, &[padded(&found)?]).await;
+        wrote.map(|()| found).map_err(OwnedError::MaybeApplied)
     }
 
     /// The final write: this process has ended cleanly, so that the next one need not watch.
-    pub(super) async fn stopped(&mut self, claim: &Claim) -> Result<(), OwnedError> {
+    pub(super) async fn stopped(&mut self) -> Result<(), OwnedError> {
         self.registration.stopped = true;
         let path = Place::Broker(self.registration.id).path();
-        let body = format::encode(&self.registration).map_err(|error| OwnedError::Damaged {
-            path: path.to_string(),
-            why: error.to_string(),
-        })?;
-        claim.replace(&path, body).await
+        let body = format::encode(&self.registration);
+        let body = body.map_err(|error| damaged(&self.registration, &error))?;
+        self.claim.replace(&path, body).await
     }
 }
 

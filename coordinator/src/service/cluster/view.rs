@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use store_adapter::ids::{BrokerId, LeaderEpoch, LogId, ShardId};
+use store_adapter::volume::owned::PresentOwner;
 use uuid::Uuid;
 
 use super::features::{BrokerConfigs, FinalizedFeatures};
 use super::topic_dirs::Suffixed;
 use super::topic_name::folded;
 use crate::slot_hash::fnv1a32;
-use crate::volume::format::{AssignmentFile, BrokerEntry, SlotEntry};
+use crate::volume::format::{AssignmentFile, BrokerEntry, Health, SlotEntry};
 
 /// A topic. Its identity is the id; a topic created under the same name later is another one.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -92,6 +93,24 @@ impl TopicIndex {
         self.deleted.contains(&id)
     }
 
+    pub(super) fn deleted(&self) -> impl Iterator<Item = Uuid> {
+        self.deleted.iter().copied()
+    }
+
+    /// The number of partitions in each of the first `count` shards.
+    pub fn partitions_by_shard(&self, count: usize) -> Vec<usize> {
+        let mut counts = vec![0; count];
+        for shard in self.iter().flat_map(|topic| &topic.shards) {
+            let count = usize::try_from(shard.0)
+                .ok()
+                .and_then(|n| counts.get_mut(n));
+            if let Some(count) = count {
+                *count += 1;
+            }
+        }
+        counts
+    }
+
     /// The topic of this name, otherwise one whose name collides with it.
     pub(super) fn alike(&self, name: &str) -> Option<&Arc<str>> {
         let names = self.alike.get(&folded(name))?;
@@ -168,10 +187,11 @@ pub struct Assignment {
     /// Shards.
     pub shards: Vec<Ownership>,
     leaders: BTreeMap<Arc<str>, BTreeMap<u32, Ownership>>,
+    pub(super) is_shared: bool,
 }
 
 impl Assignment {
-    pub(super) fn new(file: &AssignmentFile, topics: &TopicIndex) -> Self {
+    pub(super) fn new(file: &AssignmentFile, topics: &TopicIndex, is_shared: bool) -> Self {
         let mut leaders: BTreeMap<Arc<str>, BTreeMap<u32, Ownership>> = BTreeMap::new();
         for entry in &file.partitions {
             let owner = Ownership {
@@ -195,7 +215,22 @@ impl Assignment {
             group_slots: ownerships(&file.group_slots),
             shards: ownerships(&file.shards),
             leaders,
+            is_shared,
         }
+    }
+
+    /// Orders assignments from older to newer.
+    pub(super) fn age(&self) -> (u64, u64) {
+        (self.controller_epoch, self.version)
+    }
+
+    /// Whether it lists this process as a live broker.
+    pub(super) fn admits(&self, process: PresentOwner) -> bool {
+        self.brokers.iter().any(|entry| {
+            entry.id == process.broker
+                && entry.instance() == Some(process.instance)
+                && entry.health != Health::Dead
+        })
     }
 
     /// Who leads a partition, by name.
@@ -205,16 +240,23 @@ impl Assignment {
 
     /// The group slot that a group is in, and who owns it.
     pub fn group_slot(&self, group: &str) -> Option<(u32, Ownership)> {
-        let slots = u32::try_from(self.group_slots.len()).ok()?;
-        let slot = fnv1a32(group.as_bytes()).checked_rem(slots)?;
-        let owner = self.group_slots.get(usize::try_from(slot).ok()?)?;
-        Some((slot, *owner))
+        slot_of(group, &self.group_slots)
+    }
+
+    /// The slot that a transactional id is in, and who owns it.
+    pub fn txn_slot(&self, id: &str) -> Option<(u32, Ownership)> {
+        slot_of(id, &self.txn_slots)
     }
 
     /// Who owns a shard.
     pub fn shard(&self, shard: ShardId) -> Option<Ownership> {
         self.shards.get(usize::try_from(shard.0).ok()?).copied()
     }
+}
+
+fn slot_of(name: &str, slots: &[Ownership]) -> Option<(u32, Ownership)> {
+    let slot = fnv1a32(name.as_bytes()).checked_rem(u32::try_from(slots.len()).ok()?)?;
+    Some((slot, *slots.get(usize::try_from(slot).ok()?)?))
 }
 
 fn ownerships(slots: &[SlotEntry]) -> Vec<Ownership> {
@@ -241,6 +283,28 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
+    /// Stands in until the first assignment is known; no handle ever shows it.
+    pub(super) fn unassigned(own: BrokerId) -> Self {
+        let assignment = Assignment {
+            controller_epoch: 0,
+            version: 0,
+            controller: own,
+            brokers: Vec::new(),
+            txn_slots: Vec::new(),
+            group_slots: Vec::new(),
+            shards: Vec::new(),
+            leaders: BTreeMap::new(),
+            is_shared: false,
+        };
+        Self {
+            cluster_id: "".into(),
+            features: Arc::default(),
+            broker_configs: Arc::default(),
+            topics: Arc::default(),
+            assignment: Arc::new(assignment),
+        }
+    }
+
     /// Who leads a log; `None` when its topic does not exist.
     pub fn leader(&self, log: LogId) -> Option<Ownership> {
         let topic = self.topics.by_id(log.topic)?;

@@ -41,6 +41,8 @@ pub struct CellState {
     awaited_until: Option<u64>,
     /// The cell is no longer in the map: look the group up again.
     pub(super) forgotten: bool,
+    /// Its slot was lost: it is being removed from the map, whatever is under way.
+    pub(super) abandoned: bool,
     /// What of the group is counted among what the members of all groups take, bytes.
     pub(super) counted_bytes: usize,
     /// The same of its offsets.
@@ -65,6 +67,7 @@ impl GroupCell {
                 queued: None,
                 awaited_until: None,
                 forgotten: false,
+                abandoned: false,
                 counted_bytes: 0,
                 counted_offsets: 0,
             }),

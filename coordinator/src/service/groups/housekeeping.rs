@@ -133,7 +133,7 @@ impl Housekeeper {
             look(cell.id(), &mut state, now.wall_ms);
             self.groups.count_bytes(&cell, &mut state);
             if state.offsets.wants_queue() {
-                self.queue.push(Arc::clone(cell.id()));
+                self.queue.push(Arc::clone(&cell));
             }
         }
     }

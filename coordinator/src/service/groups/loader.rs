@@ -11,10 +11,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use store_adapter::ids::OwnerEpoch;
 use store_adapter::runtime::{BoxFuture, Env};
+use tokio::sync::watch;
 
 use super::files::{FoundGroup, GroupFileError, GroupFiles};
 use super::slots::Phase;
-use super::writers::WriteQueue;
 use super::{Groups, OffsetState};
 
 /// Slots that are claimed side by side.
@@ -25,13 +25,15 @@ pub(super) const AGAIN: Duration = Duration::from_millis(500);
 /// How long to wait at most before a file that does not tell its group is looked at again.
 const UNTOLD_AGAIN_MAX: Duration = Duration::from_secs(30);
 
-/// The io task that takes slots over. It ends when all are taken and every file told its group.
+/// The slots that the assignment gives to this broker.
+pub(super) type Assigned = BTreeMap<u32, OwnerEpoch>;
+
+/// The io task that takes slots over and gives them up.
 #[derive(Debug, Clone)]
 pub(super) struct Loader {
     pub(super) env: Env,
     pub(super) groups: Groups,
     pub(super) files: Arc<dyn GroupFiles>,
-    pub(super) queue: Arc<WriteQueue>,
     /// How many slots the cluster has.
     pub(super) slots: u32,
 }
@@ -44,18 +46,55 @@ type Claimed = Arc<Mutex<BTreeMap<u32, Result<Vec<FoundGroup>, GroupFileError>>>
 type Held = BTreeMap<u32, BTreeSet<FoundGroup>>;
 
 impl Loader {
-    pub(super) async fn run(self, slots: Vec<(u32, OwnerEpoch)>) {
-        let mut waiting: BTreeMap<u32, OwnerEpoch> = slots.into_iter().collect();
-        let mut held = Held::new();
+    /// Follows `assigned` until its sender is dropped. The slots of `own` have been begun.
+    pub(super) async fn run(self, mut own: Assigned, mut assigned: watch::Receiver<Assigned>) {
+        let (mut waiting, mut held) = (own.clone(), Held::new());
+        let mut untold_wait = AGAIN;
         loop {
             self.claim(&mut waiting, &mut held).await;
             self.take(&mut held).await;
-            if (waiting.is_empty() && held.is_empty()) || self.queue.is_closed() {
-                break;
+            let is_loading = !waiting.is_empty() || !held.is_empty();
+            let has_untold = !self.groups.shared.slots.untold().is_empty();
+            let wait = if is_loading { AGAIN } else { untold_wait };
+            tokio::select! {
+                biased;
+                changed = assigned.changed() => {
+                    if changed.is_err() {
+                        return;
+                    }
+                    let next = assigned.borrow_and_update().clone();
+                    self.reassign(&own, &next, &mut waiting, &mut held).await;
+                    own = next;
+                }
+                () = self.env.clock.sleep(wait), if is_loading || has_untold => {
+                    if !is_loading {
+                        untold_wait = (untold_wait * 2).min(UNTOLD_AGAIN_MAX);
+                        self.identify_the_rest().await;
+                    }
+                }
             }
-            self.env.clock.sleep(AGAIN).await;
         }
-        self.identify_the_rest().await;
+    }
+
+    /// Any change of a slot's epoch discards its groups: another broker may have had it in between.
+    async fn reassign(
+        &self,
+        own: &Assigned,
+        next: &Assigned,
+        waiting: &mut Assigned,
+        held: &mut Held,
+    ) {
+        for (slot, _) in own.iter().filter(|(slot, by)| next.get(slot) != Some(by)) {
+            self.groups.lose(*slot);
+            waiting.remove(slot);
+            held.remove(slot);
+        }
+        let slots = &self.groups.shared.slots;
+        slots.finish_work().await;
+        for (slot, epoch) in next.iter().filter(|(slot, by)| own.get(slot) != Some(by)) {
+            slots.begin(*slot, *epoch);
+            waiting.insert(*slot, *epoch);
+        }
     }
 
     /// Claims what can be; a slot that is another process's is given up.
@@ -154,7 +193,7 @@ impl Loader {
                     }
                 },
             };
-            if !self.make_cell(slot, group) {
+            if !self.make_cell(slot, &group) {
                 return false;
             }
         }
@@ -162,44 +201,28 @@ impl Loader {
     }
 
     /// Makes the cell of a group; false if there is no room for it.
-    fn make_cell(&self, slot: u32, group: String) -> bool {
-        match self.groups.install(&group, OffsetState::unread()) {
-            Ok(true) => self.queue.push(group.into()),
-            Ok(false) => {}
-            Err(error) => {
-                tracing::error!(%error, slot, "failed to load a group: too many groups");
-                return false;
-            }
+    fn make_cell(&self, slot: u32, group: &str) -> bool {
+        let installed = self.groups.install(group, OffsetState::unread());
+        if let Err(error) = installed {
+            tracing::error!(%error, slot, "failed to load a group: too many groups");
         }
-        true
+        installed.is_ok()
     }
 
-    /// Looks again, less and less often, at the files that don't tell their group: it is in no
-    /// list until somebody names it.
+    /// Reads the files again that did not tell their group. Such a group is in no list until a
+    /// client names it.
     async fn identify_the_rest(&self) {
-        let mut wait = AGAIN;
-        loop {
-            let untold = self.groups.shared.slots.untold();
-            if untold.is_empty() || self.queue.is_closed() {
-                return;
-            }
-            self.env.clock.sleep(wait).await;
-            wait = (wait * 2).min(UNTOLD_AGAIN_MAX);
-            for (name, slot) in untold {
-                match self.files.identify(slot, &name).await {
-                    // Its name stays until it is read.
-                    Ok(Some(group)) => drop(self.make_cell(slot, group)),
-                    Ok(None) => self.groups.shared.slots.is_told(&name),
-                    Err(GroupFileError::Stale) => {
-                        self.groups.shared.slots.is_told(&name);
-                        self.groups.lose(slot);
-                    }
-                    Err(error) => tracing::debug!(
-                        %error,
-                        name,
-                        "still unable to read the group id from an offsets file"
-                    ),
-                }
+        for (name, slot) in self.groups.shared.slots.untold() {
+            match self.files.identify(slot, &name).await {
+                // Its name stays until it is read.
+                Ok(Some(group)) => drop(self.make_cell(slot, &group)),
+                Ok(None) => self.groups.shared.slots.is_told(&name),
+                Err(GroupFileError::Stale) => self.groups.lose(slot),
+                Err(error) => tracing::debug!(
+                    %error,
+                    name,
+                    "still unable to read the group id from an offsets file"
+                ),
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Slots that another process has: nothing is known of their groups any more.
 
 use super::slots::Phase;
-use super::{GroupError, Groups, Route};
+use super::{GroupCell, GroupError, Groups, Route};
 
 impl Groups {
     /// Another process has the slot: who waits on a group of it is sent away, and nothing that was
@@ -13,18 +13,22 @@ impl Groups {
             let kept = matches!(self.route(cell.id()), Route::Here { slot: other, .. }
                 if other != slot);
             if !kept {
-                self.send_away(cell.id());
+                self.send_away(&cell);
             }
         }
     }
 
     /// Another process has the group.
-    pub(super) fn send_away(&self, group: &str) {
-        let Some(cell) = self.cell(group) else {
-            return;
-        };
-        cell.lock().offsets.lost();
-        let dropped = self.drop_cell(group, GroupError::NotCoordinator, |_| Ok(()));
+    pub(super) fn send_away(&self, cell: &GroupCell) {
+        let mut state = cell.lock();
+        state.offsets.lost();
+        state.abandoned = true;
+        drop(state);
+        let (group, told) = (&**cell.id(), GroupError::NotCoordinator);
+        // The group may have a newer cell by now.
+        let dropped = self.drop_cell(group, told, |state| {
+            state.abandoned.then_some(()).ok_or(told)
+        });
         if dropped.is_ok() {
             tracing::debug!(group, "unloaded a group that another process owns");
         }

@@ -12,6 +12,7 @@ mod inspect;
 mod loader;
 mod losing;
 mod members;
+mod offset_service;
 mod offset_state;
 mod offsets;
 mod routing;
@@ -34,10 +35,9 @@ pub use self::budget::{MEMBERS_BYTES_MAX, OFFSETS_BYTES_MAX, PENDING_ALL_MAX};
 pub use self::cell::{CellState, GroupCell};
 pub use self::files::{FoundGroup, GroupFileError, GroupFiles};
 pub use self::inspect::ListedGroup;
+pub use self::offset_service::Offsets;
 pub use self::offset_state::{OffsetState, Pending};
-pub use self::offsets::{
-    FetchedOffset, FetchedTopic, OffsetCommit, OffsetConfig, Offsets, TopicPartitions,
-};
+pub use self::offsets::{FetchedOffset, FetchedTopic, OffsetCommit, OffsetConfig, TopicPartitions};
 pub use self::routing::{GroupRouting, Route};
 use self::slots::Slots;
 pub use self::writers::OffsetCounters;
@@ -165,7 +165,8 @@ impl Groups {
     pub fn admit(&self, group: &str) -> Result<(), GroupError> {
         self.check_running()?;
         match self.route(group) {
-            Route::Here { slot, .. } => self.shared.slots.check(slot),
+            _ if !self.shared.routing.is_current() => Err(GroupError::NotCoordinator),
+            Route::Here { slot, epoch } => self.shared.slots.check(slot, epoch),
             Route::Broker(_) | Route::Nobody => Err(GroupError::NotCoordinator),
         }
     }
@@ -178,7 +179,7 @@ impl Groups {
     /// The group's cell; a new empty group where none is known.
     ///
     /// # Errors
-    /// [`GroupError::CoordinatorNotAvailable`] beyond [`GROUPS_MAX`].
+    /// [`GroupError::CoordinatorNotAvailable`] beyond [`GROUPS_MAX`]; as [`Groups::admit`].
     pub fn cell_or_new(&self, group: &str) -> Result<Arc<GroupCell>, GroupError> {
         if let Some(cell) = self.cell(group) {
             return Ok(cell);
@@ -188,6 +189,8 @@ impl Groups {
         if let Some(cell) = cells.get(group) {
             return Ok(Arc::clone(cell));
         }
+        // Under the lock: an empty cell in a lost slot would hide the file from the next takeover.
+        self.admit(group)?;
         if cells.len() >= GROUPS_MAX {
             return Err(GroupError::CoordinatorNotAvailable);
         }
@@ -242,12 +245,12 @@ impl Groups {
 
     /// Runs the effects of a decision on a group, keeps its deadline, counts what it takes, and
     /// puts it into the queue of the writers if there is something to read or write.
-    pub(super) fn carry_out(&self, cell: &GroupCell, state: &mut CellState, effects: Effects) {
+    pub(super) fn carry_out(&self, cell: &Arc<GroupCell>, state: &mut CellState, effects: Effects) {
         state.run(cell.id(), effects);
         self.keep_deadline(cell, state);
         self.count_bytes(cell, state);
         if state.offsets.wants_queue() {
-            self.shared.writes.push(Arc::clone(cell.id()));
+            self.shared.writes.push(Arc::clone(cell));
         }
     }
 
@@ -275,20 +278,23 @@ impl Groups {
         false
     }
 
-    /// Makes the cell of a group that has a file; whether it is new.
-    fn install(&self, group: &str, mut offsets: OffsetState) -> Result<bool, GroupError> {
+    /// Makes the cell of a group that has a file, unless it has one, and has the file read.
+    fn install(&self, group: &str, mut offsets: OffsetState) -> Result<(), GroupError> {
         let now = self.now();
         let mut cells = self.shared.cells.write();
         if cells.contains_key(group) {
-            return Ok(false);
+            return Ok(());
         }
         if cells.len() >= GROUPS_MAX {
             return Err(GroupError::CoordinatorNotAvailable);
         }
         let queued = offsets.wants_queue();
-        let id: Arc<str> = group.into();
-        cells.insert(Arc::clone(&id), Arc::new(GroupCell::new(id, offsets, now)));
-        Ok(queued)
+        let cell = Arc::new(GroupCell::new(group.into(), offsets, now));
+        cells.insert(Arc::clone(cell.id()), Arc::clone(&cell));
+        if queued {
+            self.shared.writes.push(cell);
+        }
+        Ok(())
     }
 
     /// Drops the cell of a group of which nothing is left: it never was there, or it was deleted,
@@ -321,7 +327,7 @@ impl Groups {
         let cell = cells.get(group).ok_or(GroupError::GroupIdNotFound)?;
         let cell = Arc::clone(cell);
         let mut state = cell.lock();
-        if state.offsets.removing {
+        if state.offsets.removing && !state.abandoned {
             // Another cell would write the file at the same time.
             return Err(GroupError::CoordinatorNotAvailable);
         }

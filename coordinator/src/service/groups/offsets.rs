@@ -6,22 +6,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use store_adapter::ids::OwnerEpoch;
-use store_adapter::runtime::Env;
-use tokio::sync::watch;
 use uuid::Uuid;
 
-use super::files::GroupFiles;
-use super::housekeeping::Housekeeper;
-use super::loader::Loader;
-use super::writers::{OffsetCounters, WriteQueue, Writer};
-use super::{CellState, Groups, Pending};
+use super::{CellState, Offsets, Pending};
 use crate::machine::group::classic::{Caller, ClassicState, Effects};
 use crate::machine::group::offsets::{
     CommitFacts, Decided, Fetched, Membership, NewOffset, NewTxn, StageError, TxnEnd,
 };
 use crate::machine::group::{GroupError, Now};
-use crate::service::cluster::{ClusterView, TopicIndex};
+use crate::service::cluster::TopicIndex;
 
 /// What of the configuration offsets use.
 #[derive(Debug, Clone)]
@@ -98,27 +91,6 @@ pub struct FetchedTopic {
     pub partitions: Vec<(i32, FetchedOffset)>,
 }
 
-/// The service; clones share it. When the last one is dropped its tasks end.
-#[derive(Debug, Clone)]
-pub struct Offsets {
-    shared: Arc<Shared>,
-}
-
-#[derive(Debug)]
-struct Shared {
-    groups: Groups,
-    view: watch::Receiver<Arc<ClusterView>>,
-    queue: Arc<WriteQueue>,
-    counters: Arc<OffsetCounters>,
-}
-
-impl Drop for Shared {
-    fn drop(&mut self) {
-        self.queue.close();
-        self.queue.again.notify_one();
-    }
-}
-
 /// Whether an offset of a topic of this name, with the id that it had at the commit, is of a topic
 /// that is gone.
 pub(super) fn is_gone(topics: &TopicIndex, name: &str, id: Option<Uuid>) -> bool {
@@ -130,69 +102,6 @@ pub(super) fn is_gone(topics: &TopicIndex, name: &str, id: Option<Uuid>) -> bool
 }
 
 impl Offsets {
-    /// Starts the service on the slots that this broker owns. Requests for a group are answered
-    /// with a retriable error until its slot is taken over and its file is read.
-    pub fn start(
-        env: &Env,
-        groups: &Groups,
-        files: &Arc<dyn GroupFiles>,
-        view: watch::Receiver<Arc<ClusterView>>,
-        slots: Vec<(u32, OwnerEpoch)>,
-    ) -> Self {
-        let queue = Arc::clone(&groups.shared.writes);
-        let assigned = slots.iter().map(|(slot, _)| *slot);
-        groups.shared.slots.begin(assigned);
-        let counters = Arc::new(OffsetCounters::default());
-        let writer = Writer {
-            env: env.clone(),
-            groups: groups.clone(),
-            files: Arc::clone(files),
-            queue: Arc::clone(&queue),
-            counters: Arc::clone(&counters),
-        };
-        writer.start();
-        let count = view.borrow().assignment.group_slots.len();
-        let loader = Loader {
-            env: env.clone(),
-            groups: groups.clone(),
-            files: Arc::clone(files),
-            queue: Arc::clone(&queue),
-            slots: u32::try_from(count).unwrap_or(u32::MAX),
-        };
-        drop(
-            env.runtime
-                .spawn_io("group-slots", Box::pin(loader.run(slots))),
-        );
-        let housekeeper = Housekeeper {
-            env: env.clone(),
-            groups: groups.clone(),
-            queue: Arc::clone(&queue),
-            view: view.clone(),
-        };
-        // Not on a worker: it looks at every offset there is.
-        let task = Box::pin(housekeeper.run());
-        drop(env.runtime.spawn_io("group-retention", task));
-        let shared = Shared {
-            groups: groups.clone(),
-            view,
-            queue,
-            counters,
-        };
-        Self {
-            shared: Arc::new(shared),
-        }
-    }
-
-    /// What happens to the files of groups.
-    pub fn counters(&self) -> &Arc<OffsetCounters> {
-        &self.shared.counters
-    }
-
-    /// Slots that are still being taken over.
-    pub fn slots_loading(&self) -> usize {
-        self.shared.groups.shared.slots.loading()
-    }
-
     /// OffsetCommit. When it returns, the commit is ordered behind those before it.
     ///
     /// # Errors

@@ -26,9 +26,17 @@ pub enum Route {
 pub trait GroupRouting: Send + Sync + Debug + 'static {
     /// Who coordinates `group`.
     fn route(&self, group: &str) -> Route;
+    /// False while this broker is out of touch with its cluster.
+    fn is_current(&self) -> bool {
+        true
+    }
 }
 
 impl GroupRouting for ClusterNode {
+    fn is_current(&self) -> bool {
+        Self::is_current(self)
+    }
+
     fn route(&self, group: &str) -> Route {
         match self.view().assignment.group_slot(group) {
             Some((slot, owner)) if owner.broker == self.broker() => Route::Here {

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
+use store_adapter::ids::OwnerEpoch;
+use tokio::sync::watch;
 
 use super::offset_state::OffsetState;
 use crate::machine::group::GroupError;
@@ -20,11 +22,13 @@ pub(super) enum Phase {
     Lost,
 }
 
-/// The slots. Where groups have no files every slot can be answered for; where they have, one that
-/// this process did not begin with is another's, whatever it is assigned since.
+/// The slots. Where groups have no files every slot can be answered for; where they have, only
+/// one that this process has taken over by the assigned epoch.
 #[derive(Debug, Default)]
 pub(super) struct Slots {
-    phases: RwLock<BTreeMap<u32, Phase>>,
+    phases: RwLock<BTreeMap<u32, (Phase, OwnerEpoch)>>,
+    /// A writer holds a receiver of this for as long as it works on a group.
+    shift: Mutex<watch::Sender<()>>,
     /// Whether groups have files.
     filed: AtomicBool,
     /// Files under hashed names that do not tell their group, which are damaged or could not be
@@ -33,40 +37,61 @@ pub(super) struct Slots {
 }
 
 impl Slots {
-    /// Groups have files, in these slots.
-    pub(super) fn begin(&self, slots: impl Iterator<Item = u32>) {
+    /// Begins to take a slot over.
+    pub(super) fn begin(&self, slot: u32, epoch: OwnerEpoch) {
+        self.phases.write().insert(slot, (Phase::Loading, epoch));
+    }
+
+    /// From now on groups have files.
+    pub(super) fn set_filed(&self) {
         self.filed.store(true, Ordering::Relaxed);
-        for slot in slots {
-            self.set(slot, Phase::Loading);
-        }
     }
 
+    /// A lost slot stays lost until it is begun again.
     pub(super) fn set(&self, slot: u32, phase: Phase) {
-        let mut phases = self.phases.write();
-        // What is lost stays lost.
-        if phases.get(&slot) != Some(&Phase::Lost) {
-            phases.insert(slot, phase);
+        if let Some((held, _)) = self.phases.write().get_mut(&slot)
+            && *held != Phase::Lost
+        {
+            *held = phase;
+        }
+        if phase == Phase::Lost {
+            self.untold.write().retain(|_, of| *of != slot);
         }
     }
 
-    /// Whether requests for groups of a slot can be answered.
-    pub(super) fn check(&self, slot: u32) -> Result<(), GroupError> {
-        let phases = self.phases.read();
-        match phases.get(&slot) {
-            Some(Phase::Ready) => Ok(()),
-            Some(Phase::Loading) => Err(GroupError::CoordinatorLoading),
+    /// The epoch by which a slot is held.
+    pub(super) fn epoch(&self, slot: u32) -> Option<OwnerEpoch> {
+        let held = self.phases.read().get(&slot).copied();
+        held.and_then(|(phase, epoch)| (phase != Phase::Lost).then_some(epoch))
+    }
+
+    /// Whether requests for groups of a slot, which is assigned by `epoch`, can be answered.
+    pub(super) fn check(&self, slot: u32, epoch: u32) -> Result<(), GroupError> {
+        match self.phases.read().get(&slot) {
+            Some((_, held)) if held.assignment != epoch => Err(GroupError::NotCoordinator),
+            Some((Phase::Ready, _)) => Ok(()),
+            Some((Phase::Loading, _)) => Err(GroupError::CoordinatorLoading),
             None if !self.filed.load(Ordering::Relaxed) => Ok(()),
-            Some(Phase::Lost) | None => Err(GroupError::NotCoordinator),
+            Some((Phase::Lost, _)) | None => Err(GroupError::NotCoordinator),
         }
     }
 
     /// Slots that are not ready, and not lost.
     pub(super) fn loading(&self) -> usize {
         let phases = self.phases.read();
-        phases
-            .values()
-            .filter(|phase| **phase == Phase::Loading)
-            .count()
+        let loading = phases.values().filter(|held| held.0 == Phase::Loading);
+        loading.count()
+    }
+
+    /// To be held while a group's file is read or written.
+    pub(super) fn at_work(&self) -> watch::Receiver<()> {
+        self.shift.lock().subscribe()
+    }
+
+    /// Waits for the work that began before this call. It must not continue under a new claim.
+    pub(super) async fn finish_work(&self) {
+        let before = std::mem::take(&mut *self.shift.lock());
+        before.closed().await;
     }
 
     /// A file with this name does not tell its group.

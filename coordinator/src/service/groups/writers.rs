@@ -4,7 +4,7 @@
 //! that were prepared while a write was under way share the next. Different groups are written side
 //! by side, by as many tasks as were ever needed at once.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -15,7 +15,7 @@ use tokio::sync::{Notify, Semaphore};
 
 use super::files::{GroupFileError, GroupFiles};
 use super::offset_state::Work;
-use super::{GroupCell, Groups, Route};
+use super::{CellState, GroupCell, Groups, Route};
 use crate::machine::group::offsets::Image;
 use crate::volume::format::{GroupOffsetsFile, Kept};
 
@@ -32,17 +32,20 @@ pub struct OffsetCounters {
     pub failed_writes: AtomicU64,
 }
 
+/// When to try again, and the group.
+type Retry = (Duration, Arc<str>);
+
 /// Groups that have work, in order. Bounded by the number of groups.
 #[derive(Debug)]
 pub(super) struct WriteQueue {
-    groups: Mutex<VecDeque<Arc<str>>>,
+    groups: Mutex<VecDeque<Arc<GroupCell>>>,
     ready: Semaphore,
     /// Tasks that take groups out.
     writers: AtomicUsize,
     /// Those of them that have none.
     free: AtomicUsize,
     /// Groups whose file could not be read or written, by the time at which to try again.
-    failed: Mutex<BTreeSet<(Duration, Arc<str>)>>,
+    failed: Mutex<BTreeMap<Retry, Arc<GroupCell>>>,
     /// Notified when there is something to try again.
     pub(super) again: Notify,
 }
@@ -59,14 +62,15 @@ impl WriteQueue {
         }
     }
 
-    pub(super) fn push(&self, group: Arc<str>) {
+    pub(super) fn push(&self, group: Arc<GroupCell>) {
         self.groups.lock().push_back(group);
         self.ready.add_permits(1);
     }
 
     /// Keeps a group until it is to be tried again.
-    fn put_off(&self, group: Arc<str>, until: Duration) {
-        self.failed.lock().insert((until, group));
+    fn put_off(&self, group: Arc<GroupCell>, until: Duration) {
+        let key = (until, Arc::clone(group.id()));
+        self.failed.lock().insert(key, group);
         self.again.notify_one();
     }
 
@@ -75,7 +79,7 @@ impl WriteQueue {
         loop {
             let (_, group) = {
                 let mut failed = self.failed.lock();
-                let (at, _) = failed.first()?;
+                let ((at, _), _) = failed.first_key_value()?;
                 if *at > now {
                     return Some(*at);
                 }
@@ -95,7 +99,7 @@ impl WriteQueue {
     }
 
     /// The next group; `None` when the queue was closed.
-    async fn next(&self) -> Option<Arc<str>> {
+    async fn next(&self) -> Option<Arc<GroupCell>> {
         let permit = self.ready.acquire().await.ok()?;
         permit.forget();
         self.groups.lock().pop_front()
@@ -155,15 +159,14 @@ impl Writer {
     }
 
     /// Does one piece of a group's work, and puts it back if there is more.
-    async fn serve(&self, group: Arc<str>) {
-        let Some(cell) = self.groups.cell(&group) else {
+    async fn serve(&self, cell: Arc<GroupCell>) {
+        let _at_work = self.groups.shared.slots.at_work();
+        let Route::Here { slot, .. } = self.groups.route(cell.id()) else {
+            self.groups.send_away(&cell);
             return;
         };
-        let Route::Here { slot, .. } = self.groups.route(&group) else {
-            self.groups.send_away(&group);
-            return;
-        };
-        let Some(work) = cell.lock().offsets.work() else {
+        let work = |state: &mut CellState| (!state.forgotten).then(|| state.offsets.work())?;
+        let Some(work) = work(&mut cell.lock()) else {
             return;
         };
         let done = match work {
@@ -174,17 +177,17 @@ impl Writer {
         match done {
             Done::Well => {
                 if cell.lock().offsets.work().is_some() {
-                    self.queue.push(group);
+                    self.queue.push(cell);
                 } else {
-                    self.groups.forget_missing(&group);
+                    self.groups.forget_missing(cell.id());
                 }
             }
             Done::Later => {
                 let wait = cell.lock().offsets.failed();
-                self.queue.put_off(group, self.env.clock.monotonic() + wait);
+                self.queue.put_off(cell, self.env.clock.monotonic() + wait);
             }
             Done::Lost => {
-                tracing::error!(slot, "another process has taken over this group slot");
+                tracing::info!(slot, "another process has taken over this group slot");
                 self.groups.lose(slot);
             }
         }

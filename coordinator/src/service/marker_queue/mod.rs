@@ -5,12 +5,12 @@
 //! file, by which the coordinator learns of it; nothing is concluded from a file that is missing.
 //! Only the owner of the transactional id's slot makes and removes entries.
 //!
-//! All file work is one io task behind a channel.
+//! File work is done by a pool of io tasks. All work for one producer goes to the same task.
 
 mod files;
 mod owner;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use store_adapter::ids::{BrokerId, ProducerEpoch, ProducerId};
 use store_adapter::runtime::{BoxFuture, Env};
@@ -25,10 +25,16 @@ use crate::volume::format::MarkerQueueFile;
 /// Works on the files, in the io task.
 type Work = Box<dyn FnOnce(Arc<dyn QueueFiles>) -> BoxFuture<'static, ()> + Send>;
 
-/// The service; clones share it. When the last one is dropped its io task ends.
+/// Io tasks for the entries of producers. One more lists directories.
+const LANES: usize = 8;
+
+/// The service; clones share it. When the last one is dropped its io tasks end.
 #[derive(Clone)]
 pub struct MarkerQueues {
-    work: mpsc::UnboundedSender<Work>,
+    env: Env,
+    files: Arc<dyn QueueFiles>,
+    /// Each task starts when it is first needed.
+    lanes: Arc<[OnceLock<mpsc::UnboundedSender<Work>>; LANES + 1]>,
 }
 
 impl std::fmt::Debug for MarkerQueues {
@@ -51,14 +57,26 @@ pub struct Received {
 impl MarkerQueues {
     /// Starts the service.
     pub fn start(env: &Env, files: Arc<dyn QueueFiles>) -> Self {
-        let (work, mut queue) = mpsc::unbounded_channel::<Work>();
-        let task = Box::pin(async move {
-            while let Some(work) = queue.recv().await {
-                work(files.clone()).await;
-            }
-        });
-        drop(env.runtime.spawn_io("marker-queue", task));
-        Self { work }
+        Self {
+            env: env.clone(),
+            files,
+            lanes: Arc::default(),
+        }
+    }
+
+    fn lane(&self, producer: Option<ProducerId>) -> &mpsc::UnboundedSender<Work> {
+        let of = |pid: ProducerId| usize::from(pid.0.to_le_bytes()[0]) % LANES;
+        self.lanes[producer.map_or(LANES, of)].get_or_init(|| {
+            let (work, mut queue) = mpsc::unbounded_channel::<Work>();
+            let files = self.files.clone();
+            let task = Box::pin(async move {
+                while let Some(work) = queue.recv().await {
+                    work(files.clone()).await;
+                }
+            });
+            drop(self.env.runtime.spawn_io("marker-queue", task));
+            work
+        })
     }
 
     /// Puts an entry into the queue of a broker; durable when it returns.
@@ -66,8 +84,10 @@ impl MarkerQueues {
     /// # Errors
     /// See [`QueueFileError`]; [`QueueFileError::Waits`] passes when the broker has done its part.
     pub async fn put(&self, name: QueueName, entry: MarkerQueueFile) -> Result<(), QueueFileError> {
-        self.run(async move |files| files.put(name, &entry).await)
-            .await
+        self.run(Some(name.pid), async move |files| {
+            files.put(name, &entry).await
+        })
+        .await
     }
 
     /// The entries of the own queue, in the order in which they are to be carried out. Damaged
@@ -76,7 +96,9 @@ impl MarkerQueues {
     /// # Errors
     /// If the queue can't be read.
     pub async fn received(&self) -> Result<Vec<Received>, QueueFileError> {
-        let mut received = self.run(async move |files| files.received().await).await?;
+        let mut received = self
+            .run(None, async move |files| files.received().await)
+            .await?;
         received.sort_by_key(|one| (one.pid, one.record_epoch, one.file.txn_seq));
         Ok(received)
     }
@@ -87,7 +109,8 @@ impl MarkerQueues {
     /// See [`QueueFileError`]; it may be said all the same.
     pub async fn done(&self, one: &Received) -> Result<(), QueueFileError> {
         let one = one.clone();
-        self.run(async move |files| files.done(&one).await).await
+        self.run(Some(one.pid), async move |files| files.done(&one).await)
+            .await
     }
 
     /// What became of an entry that is to be in a queue.
@@ -100,8 +123,10 @@ impl MarkerQueues {
         txn_seq: u64,
         wanted: MarkerQueueFile,
     ) -> Result<Standing, QueueFileError> {
-        self.run(async move |files| files.look(name, txn_seq, &wanted).await)
-            .await
+        self.run(Some(name.pid), async move |files| {
+            files.look(name, txn_seq, &wanted).await
+        })
+        .await
     }
 
     /// Removes a done file whose message was taken.
@@ -109,8 +134,10 @@ impl MarkerQueues {
     /// # Errors
     /// See [`QueueFileError`].
     pub async fn remove_done(&self, name: QueueName, txn_seq: u64) -> Result<(), QueueFileError> {
-        self.run(async move |files| files.remove_done(name, txn_seq).await)
-            .await
+        self.run(Some(name.pid), async move |files| {
+            files.remove_done(name, txn_seq).await
+        })
+        .await
     }
 
     /// Every entry and done file of every queue.
@@ -118,7 +145,7 @@ impl MarkerQueues {
     /// # Errors
     /// If a queue can't be read.
     pub async fn all(&self) -> Result<Vec<Stray>, QueueFileError> {
-        self.run(async move |files| files.all().await).await
+        self.run(None, async move |files| files.all().await).await
     }
 
     /// Removes a file that nobody is owed any more.
@@ -126,12 +153,15 @@ impl MarkerQueues {
     /// # Errors
     /// See [`QueueFileError`].
     pub async fn remove(&self, stray: Stray) -> Result<(), QueueFileError> {
-        self.run(async move |files| files.remove(&stray).await)
-            .await
+        self.run(Some(stray.name.pid), async move |files| {
+            files.remove(&stray).await
+        })
+        .await
     }
 
     async fn run<T, F>(
         &self,
+        producer: Option<ProducerId>,
         work: impl FnOnce(Arc<dyn QueueFiles>) -> F + Send + 'static,
     ) -> Result<T, QueueFileError>
     where
@@ -146,7 +176,7 @@ impl MarkerQueues {
                 drop(reply.send(work(files).await));
             })
         });
-        self.work.send(work).map_err(|_| stopped())?;
+        self.lane(producer).send(work).map_err(|_| stopped())?;
         answer.await.unwrap_or_else(|_| Err(stopped()))
     }
 }

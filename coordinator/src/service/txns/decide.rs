@@ -54,6 +54,9 @@ impl Txns {
         surely: impl Fn(&R) -> bool,
         decide: impl Fn(Option<&TxnEntry>, &Ctx) -> Decision<R>,
     ) -> Result<R, TxnError> {
+        if !self.shared.ports.homes.is_current() {
+            return Err(TxnError::NotCoordinator);
+        }
         let slot = self.slot(id)?;
         let id: Arc<str> = id.into();
         let (mut busy, mut patience) = (Patience::default(), Patience::default());
@@ -281,8 +284,10 @@ impl Txns {
                 let state = slot.lock();
                 let entry = state.entry(id);
                 let prepared = entry.is_some_and(|entry| entry.state.prepared().is_some());
-                if state.check().is_ok() && !prepared {
-                    return true;
+                match state.check() {
+                    Ok(()) if !prepared => return true,
+                    Err(TxnError::NotCoordinator) => return false,
+                    _ => {}
                 }
                 state.moved.subscribe()
             };

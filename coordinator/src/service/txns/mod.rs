@@ -82,7 +82,7 @@ struct Shared {
     ports: TxnPorts,
     /// How many slots the cluster has.
     count: u32,
-    /// Those that this broker owns.
+    /// Every slot, whether this broker owns it or not.
     slots: BTreeMap<u32, SlotCell>,
     queue: Arc<WriteQueue>,
     counters: Arc<TxnCounters>,
@@ -96,7 +96,6 @@ impl Drop for Shared {
     }
 }
 
-/// What one look at an id came to.
 impl Txns {
     /// Starts the service on the slots that this broker owns, of `count` that the cluster has.
     /// Their ids are answered with a retriable error until they are taken over and read.
@@ -111,14 +110,8 @@ impl Txns {
         let queue = Arc::new(WriteQueue::new());
         let counters = Arc::new(TxnCounters::default());
         let reread = Arc::new(Notify::new());
-        let mut slots = BTreeMap::new();
-        for (number, epoch) in owned {
-            let mut slot = Slot::new(number, epoch);
-            slot.queued = true;
-            let slot = Arc::new(Mutex::new(slot));
-            queue.push(slot.clone());
-            slots.insert(number, slot);
-        }
+        let slot = |number| (number, Arc::new(Mutex::new(Slot::new(number))));
+        let slots = (0..count).map(slot).collect();
         let writer = Writer {
             env: env.clone(),
             files: files.clone(),
@@ -143,8 +136,22 @@ impl Txns {
             counters,
             reread,
         };
-        Self {
+        let txns = Self {
             shared: Arc::new(shared),
+        };
+        txns.assign(owned);
+        txns
+    }
+
+    /// Makes `owned` the slots of this broker: takes over the new ones, and forgets the others.
+    pub fn assign(&self, owned: Vec<(u32, OwnerEpoch)>) {
+        let owned = BTreeMap::from_iter(owned);
+        for (number, slot) in &self.shared.slots {
+            let mut state = slot.lock();
+            state.assign(owned.get(number).copied());
+            if state.wants_work() {
+                self.queue_slot(slot, &mut state);
+            }
         }
     }
 
@@ -173,9 +180,6 @@ impl Txns {
     }
 
     /// The slot of an id.
-    ///
-    /// # Errors
-    /// [`TxnError::NotCoordinator`] if another broker has it.
     fn slot(&self, id: &str) -> Result<&SlotCell, TxnError> {
         let number = fnv1a32(id.as_bytes()).checked_rem(self.shared.count);
         let slot = number.and_then(|number| self.shared.slots.get(&number));

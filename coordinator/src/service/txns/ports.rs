@@ -35,6 +35,10 @@ pub trait Homes: Send + Sync + Debug + 'static {
     fn partition(&self, topic: &str, id: Option<Uuid>, partition: i32) -> Home;
     /// The coordinator of a group.
     fn group(&self, group: &str) -> Home;
+    /// False while this broker is out of touch with its cluster.
+    fn is_current(&self) -> bool {
+        true
+    }
 }
 
 /// Writes markers to partitions that this broker leads.

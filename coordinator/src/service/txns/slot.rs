@@ -55,6 +55,10 @@ pub(super) struct Slot {
     pub(super) number: u32,
     pub(super) epoch: OwnerEpoch,
     pub(super) phase: Phase,
+    /// The epoch by which the assignment gives the slot to this broker, if it does.
+    assigned: Option<OwnerEpoch>,
+    /// It is to be taken over by that epoch, when no writer is working on it any more.
+    gained: bool,
     /// How often in a row it was found damaged.
     pub(super) damaged_looks: u32,
     /// What is in force.
@@ -84,11 +88,14 @@ pub(super) enum Work {
 }
 
 impl Slot {
-    pub(super) fn new(number: u32, epoch: OwnerEpoch) -> Self {
+    /// A slot that another broker has.
+    pub(super) fn new(number: u32) -> Self {
         Self {
             number,
-            epoch,
-            phase: Phase::Claim,
+            epoch: OwnerEpoch::default(),
+            phase: Phase::Lost,
+            assigned: None,
+            gained: false,
             damaged_looks: 0,
             ids: Ids::default(),
             pending: BTreeMap::new(),
@@ -101,12 +108,22 @@ impl Slot {
         }
     }
 
+    /// Follows the assignment. Any change of the epoch discards all that is known: another broker
+    /// may have had the slot in between.
+    pub(super) fn assign(&mut self, epoch: Option<OwnerEpoch>) {
+        if std::mem::replace(&mut self.assigned, epoch) != epoch {
+            self.lost();
+            self.gained = epoch.is_some();
+        }
+    }
+
     /// Why nothing can be decided now.
     pub(super) fn check(&self) -> Result<(), TxnError> {
         match self.phase {
             Phase::Ready => Ok(()),
             Phase::Claim | Phase::Reload | Phase::Rewrite => Err(TxnError::CoordinatorLoading),
             Phase::Damaged => Err(TxnError::CoordinatorNotAvailable),
+            Phase::Lost if self.gained => Err(TxnError::CoordinatorLoading),
             Phase::Lost => Err(TxnError::NotCoordinator),
         }
     }
@@ -228,7 +245,11 @@ impl Slot {
                 }
                 (self.soft || !self.pending.is_empty()).then(|| Work::Write(self.image()))
             }
-            Phase::Lost => None,
+            Phase::Lost => {
+                self.epoch = self.assigned.filter(|_| self.gained)?;
+                (self.phase, self.gained) = (Phase::Claim, false);
+                Some(Work::Claim(self.epoch))
+            }
         }
     }
 
@@ -237,7 +258,8 @@ impl Slot {
         match self.phase {
             Phase::Claim | Phase::Reload | Phase::Rewrite => true,
             Phase::Ready => !self.pending.is_empty() || !self.sure.is_empty(),
-            Phase::Damaged | Phase::Lost => false,
+            Phase::Damaged => false,
+            Phase::Lost => self.gained,
         }
     }
 

@@ -32,7 +32,7 @@ pub struct SlotGap {
 }
 
 /// What brokers say of the records of some producers.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
 pub struct Undecided {
     /// The partitions on which a decision is still to be carried out.
     pub partitions: BTreeMap<ProducerId, TopicPartitions>,
@@ -94,6 +94,7 @@ impl Txns {
             }
             Phase::Claim | Phase::Reload | Phase::Rewrite => Some(gap(SlotState::Loading)),
             Phase::Damaged => Some(gap(SlotState::Damaged)),
+            Phase::Lost if slot.wants_work() => Some(gap(SlotState::Loading)),
             Phase::Lost => Some(gap(SlotState::Elsewhere)),
         }
     }
@@ -107,7 +108,7 @@ impl Txns {
     /// Whether this broker coordinates an id, as far as it knows.
     pub fn coordinates(&self, id: &str) -> bool {
         let slot = self.slot(id);
-        slot.is_ok_and(|slot| slot.lock().phase != Phase::Lost)
+        slot.is_ok_and(|slot| slot.lock().check() != Err(TxnError::NotCoordinator))
     }
 
     /// What `take` makes of the ids that this broker coordinates, in the order of slots; others
@@ -140,7 +141,11 @@ impl Txns {
     /// As [`Txns::list`] of a whole list: a slot that is damaged may have decided anything.
     pub async fn undecided(&self, wanted: &BTreeSet<ProducerId>) -> Result<Undecided, TxnError> {
         let mut found = Undecided::default();
-        for number in 0..self.shared.count {
+        for (&number, slot) in &self.shared.slots {
+            // A replaced owner knows nothing of later decisions. Its slot becomes a gap here.
+            if let Err(error @ TxnError::CoordinatorNotAvailable) = self.owned(slot).await {
+                return Err(error);
+            }
             let ids = &mut found.ids;
             let gap = self.visit_slot(number, &mut |id, entry| {
                 if txn::producers(entry).any(|pid| wanted.contains(&pid)) {

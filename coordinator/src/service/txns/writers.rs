@@ -142,6 +142,9 @@ impl Writer {
     /// Whether there is nothing to try again.
     fn loaded(&self, slot: &Mutex<Slot>, loaded: Result<TxnSlotFile, SlotFileError>) -> bool {
         let mut state = slot.lock();
+        if state.phase == Phase::Lost {
+            return true;
+        }
         let now_ms = self.env.clock.wall_ms();
         let loaded = loaded.and_then(|file| state.loaded(file, self.slots, now_ms));
         match loaded {
@@ -175,6 +178,7 @@ impl Writer {
         count.fetch_add(1, Ordering::Relaxed);
         let mut state = slot.lock();
         match outcome {
+            _ if state.phase == Phase::Lost => return true,
             Ok(()) => {
                 let reread = state.phase == Phase::Rewrite;
                 state.written();
@@ -184,7 +188,7 @@ impl Writer {
                 return true;
             }
             Err(SlotFileError::Stale) => {
-                tracing::error!(
+                tracing::info!(
                     slot = state.number,
                     "another process has taken over this transaction slot"
                 );
@@ -215,9 +219,10 @@ impl Writer {
 fn checked(slot: &Mutex<Slot>, outcome: Result<(), SlotFileError>) {
     let mut state = slot.lock();
     match outcome {
+        _ if state.phase == Phase::Lost => {}
         Ok(()) => state.owned(),
         Err(SlotFileError::Stale) => {
-            tracing::error!(
+            tracing::info!(
                 slot = state.number,
                 "another process has taken over this transaction slot"
             );

@@ -19,7 +19,7 @@ pub struct AssignmentFile {
     /// Who wrote it.
     #[serde(with = "broker_name")]
     pub controller: BrokerId,
-    /// Every broker of the cluster, dead ones too, by number: the divisor of the placement rule.
+    /// Every broker of the cluster, dead ones too, by number.
     pub brokers: Vec<BrokerEntry>,
     /// Every partition, by topic and number.
     pub partitions: Vec<PartitionEntry>,

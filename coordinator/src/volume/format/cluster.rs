@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Extra, Format, FormatError};
 
-/// The only version of the volume's layout.
+/// The layout version of a new volume. It becomes 2 when a second broker is admitted.
 pub const CLUSTER_VERSION: u32 = 1;
 /// Transaction-state files of a cluster.
 pub const TXN_SLOTS: u32 = 50;

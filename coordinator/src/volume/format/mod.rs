@@ -13,6 +13,7 @@ mod group_offsets;
 mod id_block;
 mod manifest;
 mod marker_queue;
+mod sharing;
 mod slot_text;
 mod snapshot;
 mod time;
@@ -36,6 +37,7 @@ pub use group_offsets::{GroupOffsetsFile, Kept, StagedEntry, StagedOffsetEntry};
 pub use id_block::IdBlockFile;
 pub use manifest::Manifest;
 pub use marker_queue::MarkerQueueFile;
+pub(crate) use sharing::{Catalog, CatalogTopic, MemberInfo, SHARED_VERSION, SecretFile};
 pub use slot_text::{SlotEdit, SlotText};
 pub use snapshot::{
     AbortedEntry, LastBatch, MarkerEntry, OpenEntry, ProducerEntry, ProducerSnapshot, RecentBatch,

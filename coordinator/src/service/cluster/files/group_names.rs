@@ -14,6 +14,8 @@ pub(super) struct GroupNames {
     names: BTreeSet<(String, String)>,
     /// The directory was listed. A later listing may be older than `names`.
     pub(super) listed: bool,
+    /// Slots that were claimed since the last listing: others may have changed their files.
+    pub(super) claimed: BTreeSet<u32>,
 }
 
 fn key(name: &str) -> (String, String) {
@@ -27,6 +29,10 @@ impl GroupNames {
 
     pub(super) fn remove(&mut self, name: &str) {
         self.names.remove(&key(name));
+    }
+
+    pub(super) fn retain(&mut self, keep: impl Fn(&str) -> bool) {
+        self.names.retain(|(_, name)| keep(name));
     }
 
     /// The number of the group's first name, which is in use from now on.

@@ -12,7 +12,7 @@ use store_adapter::volume::owned::{Area, Claim, OwnedError, OwnedFiles, PresentO
 use super::Files;
 use super::group_names::GroupNames;
 use crate::service::groups::{FoundGroup, GroupFileError, GroupFiles};
-use crate::volume::format::GroupOffsetsFile;
+use crate::volume::format::{GROUP_SLOTS, GroupOffsetsFile};
 use crate::volume::layout::{self, OffsetsName};
 
 /// The files of the groups that this broker coordinates. Its futures are awaited in io tasks only.
@@ -55,6 +55,10 @@ impl VolumeGroupFiles {
         let written = written.iter().filter(|path| path.parent() == dir);
         let written = written.map(VolumePath::file_name);
         let mut names = self.names.lock();
+        if names.listed {
+            names.retain(|name| slot_of(name) != Some(slot));
+            names.claimed.insert(slot);
+        }
         Ok(written
             .inspect(|name| names.insert(name))
             .filter_map(found)
@@ -129,8 +133,10 @@ impl GroupFiles for VolumeGroupFiles {
             let names = self.files.fresh_list(&layout::offsets_dir()).await;
             let names = names.map_err(|error| GroupFileError::NotApplied(error.to_string()))?;
             let mut known = self.names.lock();
-            if !std::mem::replace(&mut known.listed, true) {
-                for entry in &names {
+            let is_first = !std::mem::replace(&mut known.listed, true);
+            let claimed = std::mem::take(&mut known.claimed);
+            for entry in &names {
+                if is_first || slot_of(&entry.name).is_some_and(|slot| claimed.contains(&slot)) {
                     known.insert(&entry.name);
                 }
             }
@@ -205,6 +211,10 @@ impl GroupFiles for VolumeGroupFiles {
             replaced.map_err(file_error)
         })
     }
+}
+
+fn slot_of(name: &str) -> Option<u32> {
+    Some(found(name)?.slot(GROUP_SLOTS))
 }
 
 fn found(name: &str) -> Option<FoundGroup> {

@@ -153,6 +153,9 @@ impl VolumeQueueFiles {
         let Found::File(file) = found else {
             return put(&claim, &path, entry).await;
         };
+        if is_obsolete(&file, entry) {
+            return put(&claim, &path, entry).await;
+        }
         if !file.is_same_decision(entry) {
             let (found, txn_seq) = (file.txn_seq, entry.txn_seq);
             tracing::error!(
@@ -219,11 +222,16 @@ impl VolumeQueueFiles {
     async fn set_done(&self, one: &Received) -> Result<(), VolumeError> {
         let own = self.files.broker;
         let entry = Place::MarkerQueue(own, one.pid, one.record_epoch).path();
-        if let Found::File(file) = self.read(&entry, one.pid).await? {
-            let (asked, done) = (file.asked(), one.file.asked());
-            if !file.is_same_decision(&one.file) || asked.shared_with(&done) != asked {
-                return Ok(());
+        match self.read(&entry, one.pid).await? {
+            Found::File(file) => {
+                let (asked, done) = (file.asked(), one.file.asked());
+                if !file.is_same_decision(&one.file) || asked.shared_with(&done) != asked {
+                    return Ok(());
+                }
             }
+            // A rename could only hit the producer's next entry.
+            Found::Nothing => return self.slots.owned.sync_dir(&entry.parent()).await,
+            Found::Damaged => {}
         }
         match one.file.txn_seq {
             None => self.files.remove_if_there(&entry).await?,
@@ -236,7 +244,7 @@ impl VolumeQueueFiles {
                 }
             }
         }
-        self.files.volume.sync_dir(&entry.parent()).await
+        self.slots.owned.sync_dir(&entry.parent()).await
     }
 
     async fn standing(
@@ -251,7 +259,7 @@ impl VolumeQueueFiles {
         match self.read(&done, name.pid).await? {
             Found::File(file) if file.is_same_decision(wanted) => {
                 // What is dropped on the strength of it must not come back without it.
-                self.files.volume.sync_dir(&done.parent()).await?;
+                self.slots.owned.sync_dir(&done.parent()).await?;
                 return Ok(Standing::Done(Box::new(file)));
             }
             Found::File(file) => {
@@ -311,9 +319,16 @@ impl VolumeQueueFiles {
     async fn unlink(&self, path: &VolumePath) -> Result<(), QueueFileError> {
         let removed = self.files.remove_if_there(path).await;
         removed.map_err(unavailable)?;
-        let synced = self.files.volume.sync_dir(&path.parent()).await;
+        let synced = self.slots.owned.sync_dir(&path.parent()).await;
         synced.map_err(unavailable)
     }
+}
+
+/// Whether `file` is left from an earlier transaction of the producer. That transaction was
+/// complete before `next` began (INV-T2), so nobody waits for its entry.
+fn is_obsolete(file: &MarkerQueueFile, next: &MarkerQueueFile) -> bool {
+    let numbers = file.txn_seq.zip(next.txn_seq);
+    file.transactional_id == next.transactional_id && numbers.is_some_and(|(old, new)| old < new)
 }
 
 /// Whether an entry asks for what it should, in the name of no older coordinator.

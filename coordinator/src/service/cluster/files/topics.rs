@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use store_adapter::ids::ShardId;
 use store_adapter::volume::owned::{Claim, OwnedError};
+use store_adapter::volume::sum::with_sum;
 use store_adapter::volume::{VolumeError, VolumePath};
 use uuid::Uuid;
 
@@ -86,6 +87,32 @@ impl TopicFiles {
         value: &T,
     ) -> Result<(), OwnedError> {
         self.files.replace(&self.claim, path, value).await
+    }
+
+    /// Replaces a file of the controller's area that only its owner may read.
+    pub(in crate::service::cluster) async fn replace_private<T: Format>(
+        &self,
+        path: &VolumePath,
+        value: &T,
+    ) -> Result<(), OwnedError> {
+        let bytes = format::encode(value).map_err(|error| OwnedError::Damaged {
+            path: path.to_string(),
+            why: error.to_string(),
+        })?;
+        let draft = self.claim.begin().await?;
+        let filled = async {
+            draft.file().make_private().await?;
+            draft.file().write_at(0, &[with_sum(&bytes)]).await
+        };
+        if let Err(error) = filled.await {
+            self.claim.abandon(draft).await;
+            return Err(OwnedError::NotApplied(error));
+        }
+        self.claim.finish(draft, path).await
+    }
+
+    pub(in crate::service::cluster) fn files(&self) -> &Files {
+        &self.files
     }
 
     /// The ids that are proven to be gone. Proofs whose time is over are removed, and still hold

@@ -18,7 +18,7 @@ use crate::volume::layout::Place;
 #[derive(Debug)]
 pub struct VolumeSlotFiles {
     files: Files,
-    owned: OwnedFiles,
+    pub(super) owned: OwnedFiles,
     instance: u64,
     /// At most one a slot.
     claims: Mutex<BTreeMap<u32, Arc<Claim>>>,

@@ -178,7 +178,8 @@ fn a_volume_with_something_on_it_is_no_new_cluster() {
     for (path, is_state) in [
         (VolumePath::root().join("holidays.txt"), true),
         (VolumePath::root().join("t").join(".topic-id.json"), true),
-        (Place::Broker(BrokerId(3)).path(), true),
+        // Brokers that start together register before one of them creates the cluster.
+        (Place::Broker(BrokerId(3)).path(), false),
         (Place::Assignment.path(), true),
         (VolumePath::root().join("lost+found").join("x"), false),
         (VolumePath::root().join("index").join("db"), false),
@@ -214,9 +215,9 @@ fn a_later_layout_is_refused() {
     let site = Site::new(&World::new(11));
     site.put(
         &Place::Cluster.path(),
-        br#"{"version":2,"clusterId":"x","txnSlots":50,"groupSlots":50}"#,
+        br#"{"version":3,"clusterId":"x","txnSlots":50,"groupSlots":50}"#,
     );
-    assert_eq!(site.refused(0), StartError::UnsupportedVersion { found: 2 });
+    assert_eq!(site.refused(0), StartError::UnsupportedVersion { found: 3 });
 }
 
 #[test]

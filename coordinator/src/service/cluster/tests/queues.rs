@@ -328,12 +328,25 @@ fn what_moved_goes_to_its_new_leader_before_the_old_entry_goes() {
 }
 
 #[test]
+fn an_entry_left_from_an_earlier_transaction_is_replaced() {
+    let (pair, next) = Pair::start(5);
+    pair.done(&pair.received()[0]);
+    pair.settle();
+    let left = entry_bytes(&pair.id, (1000, 1), false, Some(1));
+    pair.site.put(&entry(1, 1).path(), &left);
+    pair.running.add(&pair.id, next).unwrap().unwrap();
+    pair.running.end(&pair.id, next, true).unwrap().unwrap();
+    let file = &pair.received()[0].file;
+    assert_eq!((file.txn_seq, file.commit), (Some(2), true));
+}
+
+#[test]
 fn an_entry_of_another_transaction_is_in_the_way_and_is_not_replaced() {
     let (pair, next) = Pair::start(5);
     let received = pair.received();
     pair.done(&received[0]);
     pair.settle();
-    let stray = entry_bytes("tx-commit", (1000, 2), false, Some(1));
+    let stray = entry_bytes("tx-commit", (1000, 2), false, Some(7));
     pair.site.put(&entry(1, 1).path(), &stray);
     pair.running.add(&pair.id, next).unwrap().unwrap();
     let late = pair.running.end(&pair.id, next, true).unwrap();

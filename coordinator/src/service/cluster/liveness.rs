@@ -1,0 +1,199 @@
+//! Which brokers are alive, and when this one should claim the controller's role. No I/O and no
+//! clock: the watcher reports what it read and how much time it spent watching.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use store_adapter::ids::BrokerId;
+use store_adapter::volume::owned::PresentOwner;
+
+use super::membership::Member;
+use crate::volume::format::{Health, Registration};
+
+/// Another broker's latest readable registration.
+#[derive(Debug, Clone)]
+pub(super) struct Watched {
+    pub(super) registration: Registration,
+    /// For how long it was watched without a heartbeat.
+    pub(super) silent: Duration,
+    /// Whether this process has evidence that it ran.
+    pub(super) seen: bool,
+}
+
+impl Watched {
+    pub(super) fn beating(registration: Registration) -> Self {
+        Self {
+            registration,
+            silent: Duration::ZERO,
+            seen: true,
+        }
+    }
+
+    /// Each broker's own session timeout applies to it, so that brokers may differ in theirs.
+    pub(super) fn health(&self, default_timeout: Duration) -> Option<Health> {
+        let member = self.registration.member();
+        let own_timeout = member.as_ref().map(|m| Duration::from_millis(m.session_ms));
+        if self.registration.stopped || self.silent >= own_timeout.unwrap_or(default_timeout) {
+            return Some(Health::Dead);
+        }
+        let is_draining = member.is_some_and(|member| member.draining);
+        let health = if is_draining {
+            Health::Draining
+        } else {
+            Health::Alive
+        };
+        self.seen.then_some(health)
+    }
+}
+
+/// The other brokers.
+pub(super) type Others = BTreeMap<BrokerId, Watched>;
+
+/// Records one read of a registration; `None` if it was missing or unreadable.
+pub(super) fn observe(
+    others: &mut Others,
+    id: BrokerId,
+    found: Option<Registration>,
+    elapsed: Duration,
+) {
+    match (others.get_mut(&id), found) {
+        (Some(known), Some(found)) if known.registration == found => {
+            known.silent = known.silent.saturating_add(elapsed);
+        }
+        (_, Some(found)) => drop(others.insert(id, Watched::beating(found))),
+        (Some(known), None) => known.silent = known.silent.saturating_add(elapsed),
+        (None, None) => {}
+    }
+}
+
+/// What the controller's area contains.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Seat {
+    pub(super) holder: Option<PresentOwner>,
+    pub(super) highest_claim: u64,
+}
+
+impl Seat {
+    /// The member that holds the seat, unless its process is known to be gone.
+    pub(super) fn occupant<'a>(&self, members: &'a [Member]) -> Option<&'a Member> {
+        let holder = self.holder?;
+        members.iter().find(|member| {
+            member.id == holder.broker
+                && member.instance <= holder.instance
+                && member.health != Some(Health::Dead)
+        })
+    }
+}
+
+/// A follower's part in the election.
+///
+/// When controller n is gone, the first candidate claims exactly n + 1, and each later one waits
+/// one more heartbeat. A loser never tries a higher number, which would depose the winner, until
+/// the winner has left its claim unfinished for the session timeout.
+#[derive(Debug, Default)]
+pub(super) struct Election {
+    seat: Seat,
+    vacant: Duration,
+    /// The last number that this broker tried. A stale listing may lack it.
+    bid: u64,
+}
+
+impl Election {
+    /// The claim to make now, if any.
+    pub(super) fn step(
+        &mut self,
+        own: BrokerId,
+        seat: Seat,
+        members: &[Member],
+        elapsed: Duration,
+        (heartbeat, timeout): (Duration, Duration),
+    ) -> Option<u64> {
+        let is_same = std::mem::replace(&mut self.seat, seat) == seat;
+        // This broker is a follower, so a seat in its own name is vacant.
+        if seat.occupant(members).is_some_and(|one| one.id != own) {
+            self.vacant = Duration::ZERO;
+            return None;
+        }
+        self.vacant = if is_same {
+            self.vacant + elapsed
+        } else {
+            Duration::ZERO
+        };
+        let held = seat.holder.map_or(0, |holder| holder.epoch.instance);
+        let highest = held.max(seat.highest_claim).max(self.bid);
+        let candidates = members
+            .iter()
+            .filter(|m| m.is_live() && m.conflict.is_none());
+        let mut order: Vec<_> = candidates
+            .map(|member| (member.health == Some(Health::Draining), member.id))
+            .collect();
+        order.sort_unstable();
+        let rank = order.iter().position(|(_, id)| *id == own)?;
+        let mut wait = heartbeat * u32::try_from(rank).ok()?;
+        if highest > held {
+            wait += timeout;
+        } else if self.bid == held && held > 0 {
+            // This broker won the seat and then failed to load the controller's files.
+            wait += heartbeat;
+        }
+        if self.vacant < wait {
+            return None;
+        }
+        (self.vacant, self.bid) = (Duration::ZERO, highest + 1);
+        Some(self.bid)
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use store_adapter::ids::OwnerEpoch;
+
+    use super::*;
+
+    pub(in crate::service::cluster) fn member(id: i32, health: Option<Health>) -> Member {
+        Member {
+            id: BrokerId(id),
+            instance: 1,
+            health,
+            listeners: Vec::new(),
+            peer: None,
+            version: String::new(),
+            shards: 2,
+            conflict: None,
+        }
+    }
+
+    /// The first bids of a broker within ten seconds, with their times in milliseconds.
+    fn bids(own: i32, highest_claim: u64, health: [Option<Health>; 3]) -> Vec<(u64, u64)> {
+        let holder = PresentOwner {
+            epoch: OwnerEpoch::single(7),
+            broker: BrokerId(0),
+            instance: 1,
+        };
+        let seat = Seat {
+            holder: Some(holder),
+            highest_claim,
+        };
+        let members: Vec<_> = (0..).zip(health).map(|(id, h)| member(id, h)).collect();
+        let ms = Duration::from_millis;
+        let mut election = Election::default();
+        let mut step =
+            || election.step(BrokerId(own), seat, &members, ms(250), (ms(1000), ms(3500)));
+        let bids = (0..40).filter_map(|round| Some((round * 250, step()?)));
+        bids.take(2).collect()
+    }
+
+    #[test]
+    fn candidates_claim_the_next_number_in_the_order_of_their_ids() {
+        use Health::{Alive, Dead, Draining};
+        let dead = [Dead, Alive, Alive].map(Some);
+        assert_eq!(bids(1, 7, dead), [(0, 8), (3500, 9)]);
+        assert_eq!(bids(2, 7, dead), [(1000, 8), (5500, 9)]);
+        assert_eq!(bids(2, 7, [Dead, Draining, Alive].map(Some))[0], (0, 8));
+        // Another candidate has claimed 8 and may still finish.
+        assert_eq!(bids(1, 8, dead)[0], (3500, 9));
+        for controller in [Some(Alive), Some(Draining), None] {
+            assert_eq!(bids(1, 7, [controller, Some(Alive), Some(Alive)]), []);
+        }
+    }
+}

@@ -1,0 +1,225 @@
+//! A broker as one member of a cluster: its settings, the other members, and who may join.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::time::Duration;
+
+use store_adapter::ids::{BrokerId, OwnerEpoch};
+use store_adapter::volume::owned::Area;
+use tokio::sync::{oneshot, watch};
+
+use super::watcher::Order;
+use super::{ClusterNode, NodeConfig, NodeError};
+use crate::volume::format::{Health, Listener, MemberInfo, Registration};
+
+/// The version of the protocol between brokers.
+pub const PEER_VERSION: u16 = 1;
+
+/// The key with which the brokers of a cluster authenticate each other.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Secret(pub(super) [u8; 32]);
+
+impl Secret {
+    /// `bytes` must come from a secure source of randomness.
+    pub fn new(bytes: [u8; 32]) -> Self {
+        Self(bytes)
+    }
+
+    /// The key.
+    pub fn bytes(&self) -> &[u8; 32] {
+        &self.0
+    }
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Secret")
+    }
+}
+
+/// How a broker takes part in a cluster.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Membership {
+    /// Identifies the store. All members must have the same.
+    pub store: String,
+    /// The setting that keeps this broker from sharing the volume, if there is one.
+    pub exclusive: Option<String>,
+    /// The defaults that decide which records are deleted. All members must have the same, because
+    /// any of them may come to own the only copy.
+    pub retention: String,
+    /// `broker.heartbeat.interval.ms`.
+    pub heartbeat_interval: Duration,
+    /// `broker.session.timeout.ms`.
+    pub session_timeout: Duration,
+    /// `auto.leader.rebalance.enable`.
+    pub rebalance: bool,
+    /// Becomes the cluster's secret if this broker is the one to create it.
+    pub new_secret: Secret,
+}
+
+impl Membership {
+    /// The defaults.
+    pub fn new(store: &str, new_secret: Secret) -> Self {
+        Self {
+            store: store.to_owned(),
+            exclusive: None,
+            retention: String::new(),
+            heartbeat_interval: super::watcher::HEARTBEAT,
+            session_timeout: Duration::from_millis(3500),
+            rebalance: true,
+            new_secret,
+        }
+    }
+
+    /// What the registration tells the other brokers.
+    pub(super) fn info(&self, config: &NodeConfig) -> MemberInfo {
+        let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        MemberInfo {
+            store: self.store.clone(),
+            exclusive: self.exclusive.clone(),
+            retention: self.retention.clone(),
+            shards: config.shards,
+            heartbeat_ms: ms(self.heartbeat_interval),
+            session_ms: ms(self.session_timeout),
+            peer_versions: vec![PEER_VERSION],
+            peer: None,
+            draining: false,
+        }
+    }
+}
+
+/// A registered broker, as this one sees it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Member {
+    /// Its id.
+    pub id: BrokerId,
+    /// The number of its process.
+    pub instance: u64,
+    /// `None` until a heartbeat is seen or the session times out.
+    pub health: Option<Health>,
+    /// Its advertised listeners.
+    pub listeners: Vec<Listener>,
+    /// HOST:PORT for other brokers, once it listens for them.
+    pub peer: Option<String>,
+    /// The version of its software.
+    pub version: String,
+    pub(super) shards: u32,
+    /// Why it cannot be in one cluster with this broker.
+    pub(super) conflict: Option<String>,
+}
+
+impl Member {
+    /// Whether it is known to run.
+    pub fn is_live(&self) -> bool {
+        matches!(self.health, Some(Health::Alive | Health::Draining))
+    }
+}
+
+/// Why a broker with these settings cannot join the one that registered as `other`.
+pub(super) fn conflict(
+    own: &MemberInfo,
+    listeners: &[Listener],
+    other: &Registration,
+) -> Option<String> {
+    let names = |listeners: &[Listener]| {
+        let names: BTreeSet<&str> = listeners.iter().map(|one| one.name.as_str()).collect();
+        Vec::from_iter(names).join(", ")
+    };
+    let Some(theirs) = other.member() else {
+        return Some("it was started without cluster support; upgrade it first".to_owned());
+    };
+    let (own_names, their_names) = (names(listeners), names(&other.listeners));
+    let is_common = |version| theirs.peer_versions.contains(version);
+    Some(if let Some(setting) = &own.exclusive {
+        format!("this broker uses {setting}, which allows only one broker on a data directory")
+    } else if let Some(setting) = &theirs.exclusive {
+        format!("it uses {setting}, which allows only one broker on a data directory")
+    } else if own.store != theirs.store {
+        let (own, theirs) = (&own.store, &theirs.store);
+        format!("its store is {theirs}, but this broker's is {own}; use the same --store")
+    } else if own.retention != theirs.retention {
+        let (own, theirs) = (&own.retention, &theirs.retention);
+        format!("it has {theirs}, but this broker has {own}; use the same values on all brokers")
+    } else if own_names != their_names {
+        format!(
+            "its listeners are named {their_names}, but this broker's are named {own_names}; use \
+             the same listener names on all brokers"
+        )
+    } else if !own.peer_versions.iter().any(is_common) {
+        let version = &other.version;
+        format!("its version, {version}, shares no peer protocol version with this one")
+    } else {
+        return None;
+    })
+}
+
+/// What the watcher publishes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Roster {
+    /// Every registered broker, including this one, by id.
+    pub members: Vec<Member>,
+    /// The controller claim that this broker should try to make.
+    pub(super) bid: Option<u64>,
+    /// The live controller, if this broker cannot be in its cluster.
+    pub(super) rejected_by: Option<Member>,
+}
+
+impl ClusterNode {
+    /// Follows the registered brokers.
+    pub fn roster(&self) -> watch::Receiver<Roster> {
+        self.roster.clone()
+    }
+
+    /// Whether the volume has had several brokers at once.
+    pub fn is_shared(&self) -> bool {
+        self.view.borrow().assignment.is_shared
+    }
+
+    /// Whether this broker is the controller, as far as it knows.
+    pub fn is_controller(&self) -> bool {
+        self.standing.is_leading() && self.view.borrow().assignment.controller == self.broker
+    }
+
+    /// False after this broker has been out of touch with its cluster for the session timeout, and
+    /// until it has read the assignment again.
+    pub fn is_current(&self) -> bool {
+        self.standing.is_current()
+    }
+
+    /// The cluster's secret, once the volume is shared.
+    pub fn secret(&self) -> Option<Secret> {
+        self.standing.secret()
+    }
+
+    /// Tells the other brokers where to connect to this one.
+    pub fn set_peer_address(&self, address: String) {
+        // A stopped broker needs no address.
+        self.orders.send(Order::Peer(address)).unwrap_or_default();
+    }
+
+    /// Reads the registrations and the assignment now. Returns whether the view is up to date.
+    /// Concurrent calls share one read.
+    pub async fn refresh(&self) -> bool {
+        let (reply, done) = oneshot::channel();
+        self.orders.send(Order::Refresh(reply)).is_ok() && done.await.unwrap_or(false)
+    }
+
+    /// Checks on the volume that nobody has taken `area` over from `epoch`. The check begins after
+    /// the call, and concurrent calls share it.
+    ///
+    /// # Errors
+    /// [`NodeError::NotLeader`] if somebody has; any other error if that is unknown.
+    pub async fn confirm_owner(&self, area: Area, epoch: OwnerEpoch) -> Result<(), NodeError> {
+        let present = self.owners.read(area).await?;
+        let is_newer = present.is_some_and(|present| {
+            present.epoch > epoch || (present.epoch == epoch && present.broker != self.broker)
+        });
+        if is_newer {
+            return Err(NodeError::NotLeader);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,47 @@
+//! The io task that reads who owns an area. It does nothing else, so no write can delay it.
+
+use std::collections::BTreeMap;
+
+use store_adapter::runtime::Env;
+use store_adapter::volume::owned::{Area, OwnedError, OwnedFiles, PresentOwner};
+use tokio::sync::{mpsc, oneshot};
+
+use super::NodeError;
+
+type Found = Result<Option<PresentOwner>, OwnedError>;
+
+/// A handle of the task, which ends when the last one is dropped. Its queue is bounded by the
+/// requests that the broker admits.
+#[derive(Debug, Clone)]
+pub(super) struct Owners(mpsc::UnboundedSender<(Area, oneshot::Sender<Found>)>);
+
+impl Owners {
+    pub(super) fn start(env: &Env, owned: OwnedFiles) -> Self {
+        let (requests, mut queue) = mpsc::unbounded_channel::<(Area, oneshot::Sender<Found>)>();
+        let task = async move {
+            let mut taken = Vec::new();
+            while queue.recv_many(&mut taken, 1024).await > 0 {
+                let mut waiting: BTreeMap<Area, Vec<_>> = BTreeMap::new();
+                for (area, reply) in taken.drain(..) {
+                    waiting.entry(area).or_default().push(reply);
+                }
+                for (area, replies) in waiting {
+                    let found = owned.present_owner(area).await;
+                    for reply in replies {
+                        // The caller may be gone.
+                        reply.send(found.clone()).unwrap_or_default();
+                    }
+                }
+            }
+        };
+        drop(env.runtime.spawn_io("owners", Box::pin(task)));
+        Self(requests)
+    }
+
+    /// The owner, by a read that begins after this call.
+    pub(super) async fn read(&self, area: Area) -> Result<Option<PresentOwner>, NodeError> {
+        let (reply, found) = oneshot::channel();
+        self.0.send((area, reply)).map_err(|_| NodeError::Stopped)?;
+        Ok(found.await.map_err(|_| NodeError::Stopped)??)
+    }
+}

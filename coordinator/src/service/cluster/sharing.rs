@@ -1,0 +1,171 @@
+//! The controller of several brokers: it admits them, balances them, and publishes its topics in
+//! the assignment.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use store_adapter::ids::ShardId;
+use store_adapter::volume::VolumeError;
+use store_adapter::volume::owned::OwnedError;
+
+use super::controller::Controller;
+use super::features::FinalizedFeatures;
+use super::files::Files;
+use super::membership::{Member, Secret};
+use super::topic_dirs::TopicDirs;
+use super::view::{Assignment, ClusterView, Topic, TopicIndex};
+use crate::volume::format::{
+    self, AssignmentFile, Catalog, CatalogTopic, Format, Health, SHARED_VERSION, SecretFile,
+};
+use crate::volume::layout::{self, Place};
+
+/// How long membership must be unchanged before anything is moved for balance.
+const STABLE_FOR: Duration = Duration::from_secs(5);
+
+impl Controller {
+    /// Takes the members that the next assignment lists.
+    pub(super) fn set_members(&mut self, members: &[Member]) {
+        let mut members = members.to_vec();
+        for member in &mut members {
+            if member.conflict.is_some() && member.is_live() {
+                member.health = Some(Health::Dead);
+            }
+            // Not part of the assignment.
+            member.peer = None;
+        }
+        if members == self.members {
+            return;
+        }
+        for member in members.iter().filter(|_| !self.members.is_empty()) {
+            let before = self.members.iter().find(|old| old.id == member.id);
+            if before
+                .is_none_or(|old| (old.health, old.instance) != (member.health, member.instance))
+                && let Some(health) = member.health
+            {
+                let (broker, instance) = (member.id.0, member.instance);
+                tracing::info!(broker, instance, ?health, "cluster membership changed");
+            }
+        }
+        self.members = members;
+        self.changed_at = self.env.clock.monotonic();
+        self.dirty = true;
+    }
+
+    /// Plans one step of balancing with the next commit, if one is due.
+    pub(super) fn plan_balancing(&mut self) {
+        let is_enabled = self.membership.as_ref().is_some_and(|own| own.rebalance);
+        let is_stable = self.env.clock.monotonic() >= self.changed_at + STABLE_FOR;
+        if is_enabled && is_stable && self.is_shared() && !self.is_balanced {
+            let owners = |file: &AssignmentFile| {
+                [&file.txn_slots, &file.group_slots, &file.shards].map(Clone::clone)
+            };
+            let next = owners(&self.next_assignment(true));
+            self.is_balanced = self.written.as_ref().map(owners) == Some(next);
+            self.balancing = !self.is_balanced;
+            self.dirty |= self.balancing;
+        }
+    }
+
+    pub(super) fn is_shared(&self) -> bool {
+        self.cluster.version >= SHARED_VERSION
+    }
+
+    /// What must be durable before an assignment lists a second live broker: the secret, and the
+    /// version that keeps older binaries off the volume.
+    pub(super) async fn prepare_sharing(&mut self) -> Result<(), OwnedError> {
+        let live = self.members.iter().filter(|member| member.is_live());
+        let is_wanted = self.is_shared() || live.count() > 1;
+        let Some(membership) = self.membership.as_ref().filter(|_| is_wanted) else {
+            return Ok(());
+        };
+        if !self.has_secret {
+            let found = read_secret(self.files.files()).await;
+            if found.map_err(OwnedError::NotApplied)?.is_none() {
+                let secret = STANDARD.encode(membership.new_secret.bytes());
+                let file = SecretFile { secret };
+                (self.files.replace_private(&layout::secret_path(), &file)).await?;
+            }
+            self.has_secret = true;
+        }
+        if !self.is_shared() {
+            let mut next = self.cluster.clone();
+            next.version = SHARED_VERSION;
+            self.files.replace(&Place::Cluster.path(), &next).await?;
+            (self.cluster, self.cluster_unsettled) = (next, false);
+            let partitions = self.topics.partitions();
+            tracing::info!(
+                partitions,
+                "the volume is now shared by several brokers; existing partitions keep their \
+                 shard and move together, and new partitions are spread over all brokers"
+            );
+        }
+        Ok(())
+    }
+
+    pub(super) fn catalog(&self) -> Catalog {
+        let dirs = self.files.dirs.suffixed();
+        let topics = self.topics.iter().map(|topic| CatalogTopic {
+            name: topic.name.to_string(),
+            id: topic.id,
+            dir: dirs.dir(&topic.name).to_owned(),
+            shards: topic.shards.iter().map(|shard| shard.0).collect(),
+            configs: topic.configs.clone(),
+        });
+        Catalog {
+            cluster_id: self.cluster.cluster_id.clone(),
+            features: self.cluster.features.clone(),
+            features_epoch: self.cluster.features_epoch,
+            broker_configs: self.cluster.broker_configs.clone(),
+            topics: topics.collect(),
+            corrupt: self.topics.damaged().map(str::to_owned).collect(),
+            deleted: self.topics.deleted().collect(),
+        }
+    }
+}
+
+/// A follower's view of an assignment; `None` if the volume is not shared.
+pub(super) fn view_of(file: &AssignmentFile) -> Option<ClusterView> {
+    let catalog = file.catalog()?;
+    let (mut topics, mut dirs) = (TopicIndex::default(), TopicDirs::default());
+    for topic in catalog.topics {
+        dirs.found(&topic.dir, Some(&topic.name));
+        topics.insert(Arc::new(Topic {
+            id: topic.id,
+            name: topic.name.into(),
+            shards: topic.shards.into_iter().map(ShardId).collect(),
+            configs: topic.configs,
+        }));
+    }
+    topics.dirs = dirs.suffixed().clone();
+    for name in &catalog.corrupt {
+        topics.set_damaged(name, true);
+    }
+    for id in catalog.deleted {
+        topics.set_deleted(id);
+    }
+    Some(ClusterView {
+        cluster_id: catalog.cluster_id.into(),
+        features: Arc::new(FinalizedFeatures {
+            levels: catalog.features,
+            epoch: catalog.features_epoch,
+        }),
+        broker_configs: Arc::new(catalog.broker_configs),
+        assignment: Arc::new(Assignment::new(file, &topics, true)),
+        topics: Arc::new(topics),
+    })
+}
+
+/// `None` if there is no valid secret. It is never copied to quarantine, which others can read.
+pub(super) async fn read_secret(files: &Files) -> Result<Option<Secret>, VolumeError> {
+    let path = layout::secret_path();
+    let bytes = match files.volume.read(&path, SecretFile::LEN_MAX).await {
+        Ok(bytes) => bytes,
+        Err(VolumeError::NotFound { .. } | VolumeError::TooLarge { .. }) => return Ok(None),
+        Err(error) => return Err(error),
+    };
+    let file = format::decode::<SecretFile>(&bytes).ok();
+    let key = file.and_then(|file| STANDARD.decode(file.secret).ok());
+    Ok(key.and_then(|key| key.try_into().ok()).map(Secret))
+}

@@ -1,0 +1,321 @@
+//! The io task that writes this broker's heartbeat, watches the other brokers, and follows the
+//! assignment. It waits for no other work, so snapshots cannot make a broker look dead.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use store_adapter::volume::VolumeError;
+use store_adapter::volume::owned::{Area, OwnedError, OwnedFiles};
+use tokio::sync::{mpsc, oneshot, watch};
+
+use super::boot::Ports;
+use super::files::Files;
+use super::liveness::{self, Election, Others, Seat};
+use super::membership::{self, Member, Membership, Roster};
+use super::registration::{self, Heartbeat};
+use super::standing::{self, Standing, Writer};
+use super::{ClusterView, sharing};
+use crate::volume::format::{self, AssignmentFile, Format, Health, Registration};
+use crate::volume::layout::{self, Place};
+
+/// The default interval between heartbeats.
+pub(super) const HEARTBEAT: Duration = Duration::from_secs(1);
+/// How often a clustered broker reads the others' files per heartbeat.
+const POLLS_PER_BEAT: u32 = 4;
+/// Enough of the assignment to hold its controller epoch and version.
+const HEAD_LEN: usize = 96;
+
+/// What the task is asked to do. Refreshes are bounded by the requests that the broker admits.
+#[derive(Debug)]
+pub(super) enum Order {
+    Refresh(oneshot::Sender<bool>),
+    Peer(String),
+    Drain,
+    Stop(oneshot::Sender<Result<(), OwnedError>>),
+}
+
+/// What the watcher shares with the node's other task.
+#[derive(Debug, Clone)]
+pub(super) struct Shared {
+    pub(super) ports: Arc<Ports>,
+    pub(super) files: Files,
+    pub(super) owned: OwnedFiles,
+    pub(super) standing: Arc<Standing>,
+    pub(super) view: watch::Sender<Arc<ClusterView>>,
+}
+
+#[derive(Debug)]
+pub(super) struct Watcher {
+    shared: Shared,
+    heartbeat: Heartbeat,
+    others: Others,
+    election: Election,
+    pub(super) roster: watch::Sender<Roster>,
+    /// When the last successful heartbeat began.
+    beat_at: Duration,
+    /// Whether the last heartbeat succeeded.
+    is_beating: bool,
+    watched_at: Duration,
+    /// The beginning of the last assignment that was read, and whether the view includes it.
+    head: (Bytes, bool),
+    /// The controller epoch under which the secret was read.
+    secret_epoch: Option<u64>,
+}
+
+impl Watcher {
+    pub(super) fn new(shared: Shared, heartbeat: Heartbeat, others: Others) -> Self {
+        let now = shared.files.clock.monotonic();
+        let watcher = Self {
+            shared,
+            heartbeat,
+            others,
+            election: Election::default(),
+            roster: watch::Sender::default(),
+            beat_at: now,
+            is_beating: true,
+            watched_at: now,
+            head: (Bytes::new(), false),
+            secret_epoch: None,
+        };
+        let members = watcher.members();
+        watcher.roster.send_modify(|new| new.members = members);
+        watcher
+    }
+
+    /// Works until it is stopped or no handle is left.
+    pub(super) async fn run(mut self, mut orders: mpsc::UnboundedReceiver<Order>) {
+        let ports = self.shared.ports.clone();
+        let (clock, interval) = (&ports.env.clock, ports.heartbeat_interval());
+        let (mut next_beat, mut taken) = (clock.monotonic(), Vec::new());
+        loop {
+            let mut refreshes = Vec::new();
+            for order in taken.drain(..) {
+                match order {
+                    Order::Refresh(reply) => refreshes.push(reply),
+                    Order::Peer(address) => self.heartbeat.edit(|own| own.peer = Some(address)),
+                    Order::Drain if self.is_clustered() => {
+                        self.heartbeat.edit(|own| own.draining = true);
+                    }
+                    Order::Drain => {}
+                    Order::Stop(reply) => {
+                        let stopped = self.heartbeat.stopped().await;
+                        return reply.send(stopped).unwrap_or_default();
+                    }
+                }
+            }
+            if clock.monotonic() >= next_beat || self.heartbeat.take_edited() {
+                self.beat().await;
+                next_beat = clock.monotonic() + interval;
+            }
+            let is_current = match ports.sharing() {
+                Some(membership) if self.shared.standing.is_running() => {
+                    self.watch(membership).await
+                }
+                _ => self.shared.standing.is_running(),
+            };
+            for reply in refreshes {
+                reply.send(is_current).unwrap_or_default();
+            }
+            let mut wait = next_beat.saturating_sub(clock.monotonic());
+            if self.is_clustered() {
+                wait = wait.min(interval / POLLS_PER_BEAT);
+            }
+            tokio::select! {
+                biased;
+                count = orders.recv_many(&mut taken, 1024) => if count == 0 { return },
+                () = clock.sleep(wait) => {}
+            }
+        }
+    }
+
+    async fn beat(&mut self) {
+        let began = self.shared.files.clock.monotonic();
+        let repair = self.is_clustered();
+        let error = self.heartbeat.beat(&self.shared.files, repair).await.err();
+        self.is_beating = error.is_none();
+        match error {
+            None => self.beat_at = began,
+            Some(OwnedError::Stale) => self.shared.standing.fence(),
+            Some(_) => {}
+        }
+        (self.shared.standing).wrote(Writer::Heartbeat, error.as_ref());
+    }
+
+    /// Whether another broker may be running, or may have taken anything over.
+    fn is_clustered(&self) -> bool {
+        let Some(membership) = self.shared.ports.sharing() else {
+            return false;
+        };
+        let timeout = membership.session_timeout;
+        !self.shared.standing.is_leading()
+            || (self.others.values()).any(|other| other.health(timeout) != Some(Health::Dead))
+    }
+
+    /// Reads what the other brokers write. Returns whether the view is up to date.
+    async fn watch(&mut self, membership: &Membership) -> bool {
+        // Before the registrations, so that the holder's is at least as new.
+        let seat = self.seat().await;
+        let now = self.shared.files.clock.monotonic();
+        // Time counts only while this broker's own access works: a stalled volume or a pause of
+        // this process must not make the others look dead.
+        let elapsed = now.saturating_sub(std::mem::replace(&mut self.watched_at, now));
+        let elapsed = elapsed.min(membership.heartbeat_interval / 2) * u32::from(self.is_beating);
+        self.read_registrations(seat, elapsed).await;
+        self.publish(membership, seat, elapsed);
+        let is_clustered = self.is_clustered();
+        let must_follow = is_clustered || self.shared.view.borrow().assignment.is_shared;
+        let is_current = !must_follow
+            || self.follow().await.unwrap_or_else(|error| {
+                tracing::debug!(%error, "failed to read the cluster assignment");
+                false
+            });
+        let standing = &self.shared.standing;
+        match (is_clustered, is_current) {
+            (false, _) => standing.set_lease(None),
+            (true, true) => standing.set_lease(Some(self.beat_at + membership.session_timeout)),
+            // A lone broker that another one has replaced.
+            (true, false) if !self.head.1 => standing.set_lease(Some(now)),
+            (true, false) => {}
+        }
+        self.read_secret().await;
+        is_current
+    }
+
+    /// `None` if this broker is the controller, or the area cannot be read.
+    async fn seat(&self) -> Option<Seat> {
+        if self.shared.standing.is_leading() {
+            return None;
+        }
+        let owned = &self.shared.owned;
+        let highest_claim = owned.highest_claim(Area::Controller).await.ok()?;
+        let holder = match owned.present_owner(Area::Controller).await {
+            Ok(holder) => holder,
+            // That file is not synced, so a power cut may tear it.
+            Err(OwnedError::Damaged { .. }) => None,
+            Err(_) => return None,
+        };
+        Some(Seat {
+            holder,
+            highest_claim,
+        })
+    }
+
+    async fn read_registrations(&mut self, seat: Option<Seat>, elapsed: Duration) {
+        let files = &self.shared.files;
+        // A listing may be stale or fail, so it is only one source of ids.
+        let listed = files.volume.list(&layout::brokers_dir()).await;
+        let mut ids: BTreeSet<_> = registration::ids(&listed.unwrap_or_default()).collect();
+        ids.extend(self.others.keys());
+        let view = self.shared.view.borrow().clone();
+        ids.extend(view.assignment.brokers.iter().map(|broker| broker.id));
+        ids.extend(seat.and_then(|seat| Some(seat.holder?.broker)));
+        ids.remove(&files.broker);
+        for id in ids {
+            match registration::read_one(files, id).await {
+                Ok(found) => {
+                    liveness::observe(&mut self.others, id, found.and_then(Result::ok), elapsed);
+                }
+                Err(error) => tracing::debug!(%error, "failed to read a broker's registration"),
+            }
+        }
+    }
+
+    fn publish(&mut self, membership: &Membership, seat: Option<Seat>, elapsed: Duration) {
+        let (own, members) = (self.shared.files.broker, self.members());
+        let times = (membership.heartbeat_interval, membership.session_timeout);
+        let occupant = seat.and_then(|seat| seat.occupant(&members));
+        let rejected_by = occupant.filter(|one| one.is_live() && one.conflict.is_some());
+        let seat = seat.filter(|_| self.is_beating && !self.shared.standing.is_leading());
+        let bid = seat.and_then(|seat| self.election.step(own, seat, &members, elapsed, times));
+        let next = Roster {
+            rejected_by: rejected_by.cloned(),
+            bid: bid.or(self.roster.borrow().bid),
+            members,
+        };
+        self.roster
+            .send_if_modified(|roster| std::mem::replace(roster, next) != *roster);
+    }
+
+    fn members(&self) -> Vec<Member> {
+        let (own, ports) = (self.heartbeat.registration(), &self.shared.ports);
+        let info = own.member();
+        let member = |registration: &Registration, health, conflict| {
+            let theirs = registration.member();
+            Member {
+                id: registration.id,
+                instance: registration.instance,
+                health,
+                listeners: registration.listeners.clone(),
+                version: registration.version.clone(),
+                shards: theirs.as_ref().map_or(ports.config.shards, |m| m.shards),
+                peer: theirs.and_then(|theirs| theirs.peer),
+                conflict,
+            }
+        };
+        let health = if info.as_ref().is_some_and(|info| info.draining) {
+            Health::Draining
+        } else {
+            Health::Alive
+        };
+        let mut members = vec![member(own, Some(health), None)];
+        if let (Some(membership), Some(info)) = (ports.sharing(), &info) {
+            members.extend(self.others.values().map(|other| {
+                let conflict = membership::conflict(info, &own.listeners, &other.registration);
+                let health = other.health(membership.session_timeout);
+                member(&other.registration, health, conflict)
+            }));
+        }
+        members.sort_by_key(|member| member.id);
+        members
+    }
+
+    /// Shows the assignment on the volume if it is newer. Returns whether the view includes it.
+    async fn follow(&mut self) -> Result<bool, VolumeError> {
+        let (files, path) = (&self.shared.files, Place::Assignment.path());
+        let head = files.volume.open(&path).await?.read_at(0, HEAD_LEN).await?;
+        let age = self.shared.view.borrow().assignment.age();
+        if head == self.head.0 && self.head.1 {
+            return Ok(true);
+        }
+        let bytes = files.volume.read(&path, AssignmentFile::LEN_MAX).await?;
+        let head = bytes.slice(..bytes.len().min(HEAD_LEN));
+        let is_included = match format::decode::<AssignmentFile>(&bytes) {
+            Ok(file) if (file.controller_epoch, file.assignment_version) <= age => true,
+            Ok(file) => match sharing::view_of(&file) {
+                Some(view) => {
+                    // If a power cut undid this assignment, its epochs could be given out again.
+                    files.volume.sync_dir(&path.parent()).await?;
+                    standing::show(&self.shared.view, view);
+                    true
+                }
+                // Written by a lone controller, which may be this process.
+                None => file.controller == files.broker,
+            },
+            Err(error) => {
+                // Safety rests on claims, so the broker keeps serving with its last view.
+                files.damaged(&path, error.to_string(), Some(bytes)).await;
+                true
+            }
+        };
+        self.head = (head, is_included);
+        Ok(is_included)
+    }
+
+    /// A new controller replaces a secret that it cannot read.
+    async fn read_secret(&mut self) {
+        let assignment = self.shared.view.borrow().assignment.clone();
+        if !assignment.is_shared || self.secret_epoch == Some(assignment.controller_epoch) {
+            return;
+        }
+        match sharing::read_secret(&self.shared.files).await {
+            Ok(Some(secret)) => {
+                self.shared.standing.set_secret(secret);
+                self.secret_epoch = Some(assignment.controller_epoch);
+            }
+            Ok(None) => {}
+            Err(error) => tracing::debug!(%error, "failed to read the cluster secret"),
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! The service that keeps offsets: its tasks, and the slots that it owns.
+
+use std::sync::Arc;
+
+use store_adapter::ids::OwnerEpoch;
+use store_adapter::runtime::Env;
+use tokio::sync::watch;
+
+use super::files::GroupFiles;
+use super::housekeeping::Housekeeper;
+use super::loader::{Assigned, Loader};
+use super::writers::{OffsetCounters, WriteQueue, Writer};
+use super::{Groups, Route};
+use crate::service::cluster::ClusterView;
+
+/// The service; clones share it. When the last one is dropped its tasks end.
+#[derive(Debug, Clone)]
+pub struct Offsets {
+    pub(super) shared: Arc<Shared>,
+}
+
+#[derive(Debug)]
+pub(super) struct Shared {
+    pub(super) groups: Groups,
+    pub(super) view: watch::Receiver<Arc<ClusterView>>,
+    queue: Arc<WriteQueue>,
+    counters: Arc<OffsetCounters>,
+    assigned: watch::Sender<Assigned>,
+}
+
+impl Drop for Shared {
+    fn drop(&mut self) {
+        self.queue.close();
+        self.queue.again.notify_one();
+    }
+}
+
+impl Offsets {
+    /// Starts the service on the slots that this broker owns. Requests for a group are answered
+    /// with a retriable error until its slot is taken over and its file is read.
+    pub fn start(
+        env: &Env,
+        groups: &Groups,
+        files: &Arc<dyn GroupFiles>,
+        view: watch::Receiver<Arc<ClusterView>>,
+        slots: Vec<(u32, OwnerEpoch)>,
+    ) -> Self {
+        let queue = Arc::clone(&groups.shared.writes);
+        let slots = Assigned::from_iter(slots);
+        groups.shared.slots.set_filed();
+        for (slot, epoch) in &slots {
+            groups.shared.slots.begin(*slot, *epoch);
+        }
+        let (assigned, changes) = watch::channel(slots.clone());
+        let counters = Arc::new(OffsetCounters::default());
+        let writer = Writer {
+            env: env.clone(),
+            groups: groups.clone(),
+            files: Arc::clone(files),
+            queue: Arc::clone(&queue),
+            counters: Arc::clone(&counters),
+        };
+        writer.start();
+        let count = view.borrow().assignment.group_slots.len();
+        let loader = Loader {
+            env: env.clone(),
+            groups: groups.clone(),
+            files: Arc::clone(files),
+            slots: u32::try_from(count).unwrap_or(u32::MAX),
+        };
+        let task = Box::pin(loader.run(slots, changes));
+        drop(env.runtime.spawn_io("group-slots", task));
+        let housekeeper = Housekeeper {
+            env: env.clone(),
+            groups: groups.clone(),
+            queue: Arc::clone(&queue),
+            view: view.clone(),
+        };
+        // Not on a worker: it looks at every offset there is.
+        let task = Box::pin(housekeeper.run());
+        drop(env.runtime.spawn_io("group-retention", task));
+        let shared = Shared {
+            groups: groups.clone(),
+            view,
+            queue,
+            counters,
+            assigned,
+        };
+        Self {
+            shared: Arc::new(shared),
+        }
+    }
+
+    /// What happens to the files of groups.
+    pub fn counters(&self) -> &Arc<OffsetCounters> {
+        &self.shared.counters
+    }
+
+    /// Slots that are still being taken over.
+    pub fn slots_loading(&self) -> usize {
+        self.shared.groups.shared.slots.loading()
+    }
+
+    /// Makes `owned` the slots of this broker: takes over the new ones, and forgets the others.
+    pub fn assign(&self, owned: Vec<(u32, OwnerEpoch)>) {
+        let next = Assigned::from_iter(owned);
+        let assigned = &self.shared.assigned;
+        assigned.send_if_modified(|held| std::mem::replace(held, next) != *held);
+    }
+
+    /// The slot of a group and the epoch by which this broker holds it, if it does.
+    pub fn held_slot(&self, group: &str) -> Option<(u32, OwnerEpoch)> {
+        let groups = &self.shared.groups;
+        let Route::Here { slot, .. } = groups.route(group) else {
+            return None;
+        };
+        Some((slot, groups.shared.slots.epoch(slot)?))
+    }
+}

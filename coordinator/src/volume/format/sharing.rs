@@ -1,0 +1,119 @@
+//! What only brokers that can share a volume write: the `member` field of a registration, the
+//! `catalog` field of the assignment, and `secret.json`.
+
+use std::collections::BTreeMap;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::{AssignmentFile, BrokerEntry, Extra, Format, Registration};
+
+/// The version in `cluster.json` once a second broker has been admitted.
+pub(crate) const SHARED_VERSION: u32 = 2;
+
+const MEMBER: &str = "member";
+const CATALOG: &str = "catalog";
+const INSTANCE: &str = "instance";
+
+/// How a broker takes part in the cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct MemberInfo {
+    pub(crate) store: String,
+    /// The setting that keeps this broker from sharing the volume.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) exclusive: Option<String>,
+    #[serde(default)]
+    pub(crate) retention: String,
+    /// The fewest shards that the cluster should have.
+    pub(crate) shards: u32,
+    pub(crate) heartbeat_ms: u64,
+    pub(crate) session_ms: u64,
+    pub(crate) peer_versions: Vec<u16>,
+    /// HOST:PORT for other brokers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) peer: Option<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) draining: bool,
+}
+
+/// Everything that a follower needs besides owners. It is a copy of the controller's other files,
+/// so that one read gives a consistent view.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Catalog {
+    pub(crate) cluster_id: String,
+    pub(crate) features: BTreeMap<String, i16>,
+    pub(crate) features_epoch: i64,
+    pub(crate) broker_configs: BTreeMap<String, BTreeMap<String, String>>,
+    pub(crate) topics: Vec<CatalogTopic>,
+    /// Names of topics whose files are corrupt.
+    pub(crate) corrupt: Vec<String>,
+    pub(crate) deleted: Vec<Uuid>,
+}
+
+/// One topic of the [`Catalog`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct CatalogTopic {
+    pub(crate) name: String,
+    pub(crate) id: Uuid,
+    pub(crate) dir: String,
+    pub(crate) shards: Vec<u32>,
+    pub(crate) configs: BTreeMap<String, String>,
+}
+
+/// `secret.json`.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SecretFile {
+    /// 32 bytes in base64.
+    pub(crate) secret: String,
+}
+
+impl Format for SecretFile {
+    const LEN_MAX: u64 = 4096;
+}
+
+fn get<T: DeserializeOwned>(extra: &Extra, key: &str) -> Option<T> {
+    T::deserialize(extra.get(key)?).ok()
+}
+
+fn set(extra: &mut Extra, key: &str, value: Option<impl Serialize>) {
+    match value.and_then(|value| serde_json::to_value(value).ok()) {
+        Some(value) => extra.insert(key.to_owned(), value),
+        None => extra.remove(key),
+    };
+}
+
+impl Registration {
+    /// `None` for a broker that was started without cluster support.
+    pub(crate) fn member(&self) -> Option<MemberInfo> {
+        get(&self.extra, MEMBER)
+    }
+
+    pub(crate) fn set_member(&mut self, member: Option<&MemberInfo>) {
+        set(&mut self.extra, MEMBER, member);
+    }
+}
+
+impl AssignmentFile {
+    /// `None` unless the volume is shared.
+    pub(crate) fn catalog(&self) -> Option<Catalog> {
+        get(&self.extra, CATALOG)
+    }
+
+    pub(crate) fn set_catalog(&mut self, catalog: Option<&Catalog>) {
+        set(&mut self.extra, CATALOG, catalog);
+    }
+}
+
+impl BrokerEntry {
+    /// The process of this broker that was admitted; `None` unless the volume is shared.
+    pub(crate) fn instance(&self) -> Option<u64> {
+        get(&self.extra, INSTANCE)
+    }
+
+    pub(crate) fn set_instance(&mut self, instance: Option<u64>) {
+        set(&mut self.extra, INSTANCE, instance);
+    }
+}
