@@ -11,6 +11,7 @@ use axum::serve::IncomingStream;
 use coordinator::volume::format::rfc3339;
 use parking_lot::Mutex;
 
+use crate::forward::OnBehalfOf;
 use crate::listener::{Bounded, Line};
 use crate::model::AuditEntry;
 
@@ -35,6 +36,9 @@ impl Connected<IncomingStream<'_, Bounded>> for Caller {
 
 /// The address that a request comes from, where it is known.
 pub(crate) fn caller(parts: &Parts) -> Option<String> {
+    if let Some(OnBehalfOf(client)) = parts.extensions.get() {
+        return client.clone();
+    }
     let known = parts.extensions.get::<ConnectInfo<Caller>>();
     known.map(|ConnectInfo(caller)| caller.address.to_string())
 }
@@ -92,10 +96,11 @@ impl AuditLog {
         *seq += 1;
         entries.push_front(AuditEntry {
             seq: *seq,
+            broker: None,
             at: rfc3339(now_ms),
             at_ms: now_ms,
             who: act.who,
-            action: act.action,
+            action: act.action.into(),
             target: act.target,
             reason: act.reason,
             status,

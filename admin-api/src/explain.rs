@@ -5,20 +5,24 @@
 //! before anything is said to hang, the partition again: what ended in between is not open there.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use coordinator::machine::txn::{TxnEntry, TxnState};
-use coordinator::volume::format::rfc3339;
+use coordinator::volume::format::{Extra, TxnEntryFile, rfc3339};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::{Deserialize, Serialize};
 
 use crate::model::{
     LsoView, Next, OpenTxn, SlotGapView, Source, age, client_of, next, shown_state,
 };
+use crate::peers::Query;
 use crate::remedy::{remedies, sentence};
 use crate::views::{NoPartition, PartitionView, TxnViews};
+use crate::{App, Problem};
 
 /// Open transactions of a partition that are looked at; more are counted.
 const OPEN_MAX: usize = 1000;
+/// Held-back partitions that a broker explains at once.
+const EXPLAINED_MAX: usize = 50;
 /// How often partitions are looked at again that change while they are explained.
 const LOOKS_MAX: usize = 3;
 
@@ -90,46 +94,103 @@ impl Looked {
     }
 }
 
+/// The transactional id of a producer, as its coordinator describes it.
+#[derive(Serialize, Deserialize)]
+struct Owner {
+    id: String,
+    entry: Entry,
+    next: Next,
+    /// The fault that holds its markers.
+    held: Option<u64>,
+}
+
+/// Travels in the form that slot files have.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(from = "TxnEntryFile", into = "TxnEntryFile")]
+struct Entry(TxnEntry);
+
+impl From<TxnEntryFile> for Entry {
+    fn from(file: TxnEntryFile) -> Self {
+        Self(file.into_entry(0).0)
+    }
+}
+
+impl From<Entry> for TxnEntryFile {
+    fn from(entry: Entry) -> Self {
+        Self::of(&entry.0, &Extra::new())
+    }
+}
+
 /// What coordinators know of the producers of open transactions.
-struct Known {
-    owners: BTreeMap<i64, (Arc<str>, TxnEntry)>,
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Known {
+    owners: BTreeMap<i64, Owner>,
     missing_slots: Vec<SlotGapView>,
 }
 
 impl Known {
-    /// One visit to all transactional ids, whatever is asked about.
-    fn of(views: &dyn TxnViews, looks: &[Looked]) -> Self {
+    /// Asks every coordinator of the cluster.
+    async fn of(app: &App, looks: &[Looked]) -> Result<Self, Problem> {
         let open = looks.iter().flat_map(|look| &look.open);
         let wanted: BTreeSet<i64> = open.map(|one| one.pid).collect();
-        let mut owners = BTreeMap::new();
         if wanted.is_empty() {
-            return Self {
-                owners,
-                missing_slots: Vec::new(),
-            };
+            return Ok(Self::default());
         }
+        let (parts, _) = app.ask_others::<Self>(Query::Owners(wanted.clone())).await;
+        let mut known = app.beside(move |app| Self::own(app, &wanted)).await?;
+        for part in parts {
+            SlotGapView::merge(&mut known.missing_slots, &part.missing_slots);
+            for (pid, owner) in part.owners {
+                // A slot that has just moved may be reported twice.
+                let age = |owner: &Owner| owner.entry.0.last_update_ms;
+                if known
+                    .owners
+                    .get(&pid)
+                    .is_none_or(|other| age(other) < age(&owner))
+                {
+                    known.owners.insert(pid, owner);
+                }
+            }
+        }
+        Ok(known)
+    }
+
+    /// One visit to all transactional ids of this broker.
+    pub(crate) fn own(app: &App, wanted: &BTreeSet<i64>) -> Self {
+        let (views, mut found) = (&*app.txns, BTreeMap::new());
         let gaps = views.visit(&mut |id, entry| {
             let owed = entry.owed.iter().map(|owed| owed.producer_id.0);
             let before = entry.prev_pid.map(|pid| pid.0);
             // What is present wins over what was.
             for pid in owed.chain(before).filter(|pid| wanted.contains(pid)) {
-                owners
+                found
                     .entry(pid)
                     .or_insert_with(|| (id.clone(), entry.clone()));
             }
             if wanted.contains(&entry.pid.0) {
-                owners.insert(entry.pid.0, (id.clone(), entry.clone()));
+                found.insert(entry.pid.0, (id.clone(), entry.clone()));
             }
         });
+        let holds = views.holds();
+        let owners = found.into_iter().map(|(pid, (id, entry))| {
+            let held = holds.iter().find(|hold| hold.holds(Some(&id)));
+            let owner = Owner {
+                id: id.to_string(),
+                next: next(views, &id, &entry, views.now_ms()),
+                held: held.map(|hold| hold.number),
+                entry: Entry(entry),
+            };
+            (pid, owner)
+        });
         Self {
-            owners,
+            owners: owners.collect(),
             missing_slots: gaps.into_iter().map(Into::into).collect(),
         }
     }
 
     /// How a transaction on a partition stands with its coordinator.
     fn standing(&self, look: &Looked, open: &Open) -> &'static str {
-        let Some((_, entry)) = self.owners.get(&open.pid) else {
+        let Some(Entry(entry)) = self.owners.get(&open.pid).map(|owner| &owner.entry) else {
             let all_asked = self.missing_slots.is_empty();
             return if all_asked { "hanging" } else { "unknown" };
         };
@@ -175,14 +236,7 @@ impl Known {
         moved
     }
 
-    fn open_txn(
-        &self,
-        views: &dyn TxnViews,
-        look: &Looked,
-        open: &Open,
-        sure: bool,
-        now_ms: i64,
-    ) -> OpenTxn {
+    fn open_txn(&self, look: &Looked, open: &Open, sure: bool, now_ms: i64) -> OpenTxn {
         let standing = match self.standing(look, open) {
             "hanging" if !sure => "unknown",
             standing => standing,
@@ -190,23 +244,23 @@ impl Known {
         let owner = self.owners.get(&open.pid);
         let live = matches!(standing, "ongoing" | "deciding" | "queued");
         let next = match (owner, standing) {
-            (Some((id, entry)), _) if live => next(views, id, entry, now_ms),
+            (Some(owner), _) if live => owner.next.clone(),
             (_, "unknown") => Next::nothing("The coordinator could not confirm its state."),
             _ => Next::nothing(
                 "It will not end on its own: the coordinator has no record of it on this \
                  partition.",
             ),
         };
-        let entry = owner.map(|(_, entry)| entry).filter(|_| live);
+        let entry = owner.map(|owner| &owner.entry.0).filter(|_| live);
         let start_ms = entry.and_then(|entry| entry.start_ms);
         OpenTxn {
             producer_id: open.pid,
             producer_epoch: open.epoch,
             first_offset: open.first_offset,
             last_timestamp_ms: open.last_timestamp_ms,
-            standing,
-            transactional_id: owner.map(|(id, _)| id.to_string()),
-            state: owner.map(|(_, entry)| shown_state(entry).name()),
+            standing: standing.into(),
+            transactional_id: owner.map(|owner| owner.id.clone()),
+            state: owner.map(|owner| shown_state(&owner.entry.0).name().into()),
             start_ms,
             start: start_ms.map(rfc3339),
             age_ms: start_ms.map(|start| age(start, now_ms)),
@@ -221,7 +275,7 @@ impl Known {
         let view = &look.view;
         let open = look.open.iter();
         let open_transactions: Vec<_> = open
-            .map(|one| self.open_txn(views, look, one, sure, source.as_of_ms))
+            .map(|one| self.open_txn(look, one, sure, source.as_of_ms))
             .collect();
         let holder = open_transactions.first().cloned();
         let holder = holder.filter(|_| view.last_stable < view.high_watermark);
@@ -234,16 +288,12 @@ impl Known {
             Some(holder) => sentence(holder, held_back),
         };
         let remedies = holder.as_ref().map_or_else(Vec::new, |holder| {
-            let id = holder.transactional_id.as_deref();
-            let holds = views.holds();
-            let held = holds.iter().find(|hold| hold.holds(id));
+            let held = self
+                .owners
+                .get(&holder.producer_id)
+                .and_then(|owner| owner.held);
             let place = (look.topic.as_str(), look.partition);
-            remedies(
-                holder,
-                place,
-                held.map(|hold| hold.number),
-                &views.kafka_address(),
-            )
+            remedies(holder, place, held, &views.kafka_address())
         });
         LsoView {
             topic: look.topic.clone(),
@@ -266,18 +316,54 @@ impl Known {
 }
 
 /// Explains the last stable offsets of partitions that were looked at.
-pub(crate) fn explain(views: &dyn TxnViews, mut looks: Vec<Looked>) -> Vec<LsoView> {
-    let mut known = Known::of(views, &looks);
+pub(crate) async fn explain(app: &App, mut looks: Vec<Looked>) -> Result<Vec<LsoView>, Problem> {
+    let mut known = Known::of(app, &looks).await?;
     let mut sure = false;
     for _ in 0..LOOKS_MAX {
-        sure = !known.look_again(views, &mut looks);
+        sure = !known.look_again(&*app.txns, &mut looks);
         if sure {
             break;
         }
-        known = Known::of(views, &looks);
+        known = Known::of(app, &looks).await?;
     }
-    let looks = looks.iter();
-    looks
-        .map(|look| known.explained(views, look, sure))
-        .collect()
+    app.beside(move |app| {
+        let explained = |look| known.explained(&*app.txns, look, sure);
+        looks.iter().map(explained).collect()
+    })
+    .await
+}
+
+/// The first held-back partitions that this broker leads, and how many there are.
+pub(crate) async fn held_back_here(app: &App) -> Result<(Vec<LsoView>, usize), Problem> {
+    let find = |app: &App| {
+        let (held_back, count) = app.txns.held_back(EXPLAINED_MAX);
+        // It may have been deleted since.
+        let look = |(topic, n): &(String, i32)| Looked::at(&*app.txns, topic, *n).ok();
+        (held_back.iter().filter_map(look).collect(), count)
+    };
+    let (looks, count) = app.beside(find).await?;
+    Ok((explain(app, looks).await?, count))
+}
+
+/// The held-back partitions of a cluster.
+pub(crate) struct HeldBack {
+    pub(crate) explained: Vec<LsoView>,
+    /// Including those that are not explained.
+    pub(crate) count: usize,
+    pub(crate) missing_brokers: Vec<i32>,
+}
+
+pub(crate) async fn held_back(app: &App) -> Result<HeldBack, Problem> {
+    let (mut explained, mut count) = held_back_here(app).await?;
+    let (parts, missing_brokers) = app.ask_others::<(Vec<_>, usize)>(Query::HeldBack).await;
+    for (more, their_count) in parts {
+        explained.extend(more);
+        count += their_count;
+    }
+    explained.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+    Ok(HeldBack {
+        explained,
+        count,
+        missing_brokers,
+    })
 }

@@ -10,10 +10,12 @@ mod audit;
 mod body;
 mod console;
 mod explain;
+mod forward;
 mod health;
 mod jobs;
 mod listener;
 mod model;
+mod peers;
 mod problem;
 mod query;
 mod remedy;
@@ -94,7 +96,9 @@ pub fn router(parts: Parts) -> Router {
         audit: Arc::default(),
         answering: Arc::new(Semaphore::new(access::ANSWERING_MAX)),
     };
+    let forwarding = (app.clone(), peers::responder(&app));
     routes::router()
+        .route_layer(from_fn_with_state(forwarding, forward::to_owner))
         .route("/", get(console::page::page))
         .route("/problems/{kind}", get(problem::kind))
         .route("/livez", get(health::livez))

@@ -183,6 +183,8 @@ pub(crate) struct Page<T> {
     kept: BTreeMap<Key, T>,
     /// How many entries were offered, on all pages.
     pub(crate) matched: usize,
+    /// Whether an added page had a next one.
+    is_continued: bool,
 }
 
 impl<T> Page<T> {
@@ -191,6 +193,7 @@ impl<T> Page<T> {
             ask,
             kept: BTreeMap::new(),
             matched: 0,
+            is_continued: false,
         }
     }
 
@@ -211,6 +214,14 @@ impl<T> Page<T> {
         }
     }
 
+    /// Adds one broker's page of the same query.
+    pub(crate) fn add(&mut self, entries: Vec<T>, has_next: bool, key: impl Fn(&T) -> Key) {
+        self.is_continued |= has_next;
+        for entry in entries {
+            self.offer(key(&entry), || entry);
+        }
+    }
+
     /// The entries, and the token of the next page.
     pub(crate) fn take(self, order: &str) -> (Vec<T>, Option<String>) {
         let (kept, token) = self.take_keyed(order);
@@ -224,7 +235,9 @@ impl<T> Page<T> {
             self.kept.pop_last();
         }
         let last = self.kept.last_key_value().map(|(last, _)| last);
-        let token = last.filter(|_| more).map(|last| last.token(order));
+        let token = last
+            .filter(|_| more || self.is_continued)
+            .map(|last| last.token(order));
         (self.kept, token)
     }
 }

@@ -48,7 +48,7 @@ pub(crate) fn sentence(holder: &OpenTxn, held_back: i64) -> String {
     let since = holder
         .age_ms
         .map_or_else(String::new, |age_ms| format!(" {} ago", Age(age_ms)));
-    let what = match holder.standing {
+    let what = match &*holder.standing {
         "ongoing" => "an open transaction",
         "deciding" | "queued" => "a decided but incomplete transaction",
         "hanging" => "a hanging transaction",
@@ -89,7 +89,7 @@ pub(crate) fn remedies(
 ) -> Vec<Remedy> {
     let txn = |rest: String| Some(format!("fencepost txn -b {} {rest}", word(address)?));
     let id = holder.transactional_id.as_deref().unwrap_or_default();
-    match holder.standing {
+    match &*holder.standing {
         "ongoing" => {
             let request = format!("POST /api/v1/transactions/{}/abort", segment(id));
             let typed = word(id);

@@ -3,16 +3,17 @@
 //! Methods that return a future may take their time; the others must not wait. Those that look at
 //! many things are called by [`TxnViews::work`], beside the thread that answers.
 
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use coordinator::machine::group::GroupError;
 use coordinator::machine::group::offsets::OffsetTable;
 use coordinator::machine::producer::ProducerStates;
 use coordinator::machine::txn::{TxnEntry, TxnError};
-use coordinator::service::cluster::{Found, QueuedMarkers};
+use coordinator::service::cluster::{ClusterNode, Found, QueuedMarkers};
 use coordinator::service::txns::SlotGap;
 use coordinator::volume::format::{FencesFile, HistoryLine, IdBlockFile};
 
@@ -139,6 +140,26 @@ impl HoldView {
 /// Something that takes its time.
 pub type Job = Box<dyn FnOnce() + Send>;
 
+/// Responds to a query from the admin API of another broker.
+pub type Responder = dyn Fn(String) -> BoxFuture<'static, String> + Send + Sync;
+
+/// The cluster that this broker is part of.
+pub trait ClusterViews: Send + Sync {
+    /// Its members and owners.
+    fn node(&self) -> &ClusterNode;
+    /// The live brokers that this one cannot reach, and why.
+    fn unreachable(&self) -> BTreeMap<i32, String>;
+    /// Passes a query to the [`Responder`] of another broker, and waits for at most `patience`.
+    fn ask(
+        &self,
+        broker: i32,
+        query: String,
+        patience: Duration,
+    ) -> BoxFuture<'_, Result<String, String>>;
+    /// Sets this broker's responder.
+    fn respond_with(&self, responder: Weak<Responder>);
+}
+
 /// Transactions, as the process knows them.
 pub trait TxnViews: Send + Sync + 'static {
     /// The time, ms since the Unix epoch.
@@ -224,4 +245,9 @@ pub trait TxnViews: Send + Sync + 'static {
     fn release(&self, number: u64) -> bool;
     /// Every hold.
     fn holds(&self) -> Vec<HoldView>;
+
+    /// With `None`, the API responds for this broker alone.
+    fn cluster(&self) -> Option<&dyn ClusterViews> {
+        None
+    }
 }

@@ -10,15 +10,12 @@ use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use coordinator::volume::format::rfc3339;
 
-use crate::explain::{Looked, explain, segment};
+use crate::explain::{HeldBack, held_back, segment};
 use crate::model::{LsoView, OpenTxn, Remedy, Transaction, TransactionList};
 use crate::query::next_query;
 use crate::remedy::{Age, counted};
-use crate::routes::transactions::{Filter, select};
+use crate::routes::transactions::merged;
 use crate::{App, Problem};
-
-/// Partitions that are explained.
-const EXPLAINED_MAX: usize = 50;
 
 const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; form-action 'self'; \
                       base-uri 'none'; frame-ancestors 'none'";
@@ -94,9 +91,13 @@ impl Site {
 /// The page.
 pub(crate) async fn page(State(app): State<App>, uri: Uri, headers: HeaderMap) -> Response {
     let site = Site::of(&app, &headers);
-    let made = app.beside(move |app| made(app, &uri, &site)).await;
-    let failed = |problem| (StatusCode::SERVICE_UNAVAILABLE, wrong(&problem));
-    let (status, body) = made.unwrap_or_else(failed);
+    let (status, body) = match made(&app, &uri, &site).await {
+        Ok(html) => (StatusCode::OK, html),
+        Err(problem) => {
+            let status = StatusCode::from_u16(problem.status());
+            (status.unwrap_or(StatusCode::BAD_REQUEST), wrong(&problem))
+        }
+    };
     let headers = [
         (CONTENT_TYPE, "text/html; charset=utf-8"),
         (CONTENT_SECURITY_POLICY, POLICY),
@@ -107,14 +108,14 @@ pub(crate) async fn page(State(app): State<App>, uri: Uri, headers: HeaderMap) -
     (status, headers, body).into_response()
 }
 
-fn made(app: &App, uri: &Uri, site: &Site) -> (StatusCode, String) {
-    match Filter::read(&with_default_order(uri), &*app.txns) {
-        Ok(filter) => {
-            let list = select(&*app.txns, &filter);
-            (StatusCode::OK, whole(app, uri, site, &list))
-        }
-        Err(problem) => (StatusCode::BAD_REQUEST, wrong(&problem)),
-    }
+async fn made(app: &App, uri: &Uri, site: &Site) -> Result<String, Problem> {
+    let list = merged(app, &with_default_order(uri)).await?;
+    let held_back = held_back(app).await?;
+    let mut html = HEAD.to_owned();
+    // Writing to a string cannot fail.
+    body(&mut html, &held_back, uri, site, &list).unwrap_or_default();
+    html.push_str("</body></html>\n");
+    Ok(html)
 }
 
 /// People look for what has been open for long.
@@ -133,17 +134,9 @@ fn wrong(problem: &Problem) -> String {
     format!("{HEAD}<p>{detail}</p><p><a href=\"/\">All transactions</a></p></body></html>\n")
 }
 
-fn whole(app: &App, uri: &Uri, site: &Site, list: &TransactionList) -> String {
-    let mut html = HEAD.to_owned();
-    // Writing to a string cannot fail.
-    body(&mut html, app, uri, site, list).unwrap_or_default();
-    html.push_str("</body></html>\n");
-    html
-}
-
 fn body(
     html: &mut String,
-    app: &App,
+    held_back: &HeldBack,
     uri: &Uri,
     site: &Site,
     list: &TransactionList,
@@ -154,30 +147,32 @@ fn body(
         "<p>Broker {} at {}. Raw data: <a href=\"/api/v1/transactions\">transactions</a>, \
          <a href=\"/api/v1/marker-queue\">marker queue</a>, <a href=\"/api/v1/fences\">fences</a>, \
          <a href=\"/api/v1/producer-ids\">producer ids</a>, <a href=\"/api/v1/audit\">audit</a>, \
-         <a href=\"/openapi.json\">OpenAPI</a>, <a href=\"/readyz?verbose\">health</a>.</p>",
+         <a href=\"/api/v1/cluster\">cluster</a>, <a href=\"/openapi.json\">OpenAPI</a>, \
+         <a href=\"/readyz?verbose\">health</a>.</p>",
         source.broker,
         Escaped(&source.as_of)
     )?;
-    stuck(html, app, site)?;
+    stuck(html, held_back, site)?;
     transactions(html, uri, list)
 }
 
 /// Partitions of which readers of committed records do not see the end.
-fn stuck(html: &mut String, app: &App, site: &Site) -> fmt::Result {
-    let (held_back, count) = app.txns.held_back(EXPLAINED_MAX);
+fn stuck(html: &mut String, held_back: &HeldBack, site: &Site) -> fmt::Result {
+    let (count, shown) = (held_back.count, held_back.explained.len());
     html.write_str("<h2>Partitions held back by transactions</h2>")?;
-    if held_back.is_empty() {
+    for broker in &held_back.missing_brokers {
+        write!(
+            html,
+            "<p class=\"gap\">Broker {broker} did not respond.</p>"
+        )?;
+    }
+    if count == 0 && held_back.missing_brokers.is_empty() {
         return html.write_str(
             "<p>None. Consumers using read_committed can read every partition to its end.</p>",
         );
     }
-    let shown = held_back.len();
-    let looks = held_back.iter().filter_map(|(topic, partition)| {
-        // It may have been deleted since.
-        Looked::at(&*app.txns, topic, *partition).ok()
-    });
-    for view in explain(&*app.txns, looks.collect()) {
-        explained(html, site, &view)?;
+    for view in &held_back.explained {
+        explained(html, site, view)?;
     }
     if count > shown {
         write!(html, "<p>And {} more.</p>", count - shown)?;
@@ -233,7 +228,7 @@ fn facts(html: &mut String, view: &LsoView, holder: &OpenTxn) -> fmt::Result {
         (Some(start), Some(age_ms)) => format!("{start}, {} ago", Age(age_ms)),
         _ => format!("unknown; its last record on this partition has timestamp {last}"),
     };
-    let means = match holder.standing {
+    let means = match &*holder.standing {
         "ongoing" => "The transaction is open. Its producer can still commit it.",
         "deciding" => "The outcome is decided, but this partition has no marker yet.",
         "queued" => "The outcome is decided. The marker is queued for the partition's leader.",
@@ -284,7 +279,7 @@ fn transactions(html: &mut String, uri: &Uri, list: &TransactionList) -> fmt::Re
             html,
             "<p class=\"gap\">Ids in coordinator slot {} are not shown. Slot state: {}.</p>",
             gap.slot,
-            Escaped(gap.state)
+            Escaped(&gap.state)
         )?;
     }
     html.write_str(
@@ -325,7 +320,7 @@ fn row(html: &mut String, one: &Transaction) -> fmt::Result {
          (<a href=\"/api/v1/transactions/{id}/history\">history</a>)</td><td>{}</td><td>{}</td>\
          <td>{} ms</td><td>{}, epoch {}</td><td>{partitions}</td><td>{}</td><td>{}</td></tr>",
         Escaped(&one.transactional_id),
-        Escaped(one.state),
+        Escaped(&one.state),
         Escaped(began),
         one.timeout_ms,
         one.producer_id,

@@ -1,6 +1,6 @@
 //! What was done, and what would be.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Source, Transaction};
@@ -58,7 +58,7 @@ pub(crate) struct AbortOutcome {
 }
 
 /// A transactional id that a pass failed to complete.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Unfinished {
     /// The transactional id.
@@ -68,7 +68,7 @@ pub(crate) struct Unfinished {
 }
 
 /// The result of a reaper or reconcile pass.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub(crate) struct PassOutcome {
     #[serde(flatten)]
     pub(crate) source: Source,
@@ -78,6 +78,9 @@ pub(crate) struct PassOutcome {
     pub(crate) unfinished: Vec<Unfinished>,
     /// Number of ids left for the next pass because this one reached its limit.
     pub(crate) remaining: usize,
+    /// Live brokers that did not respond in time. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) missing_brokers: Vec<i32>,
 }
 
 /// An active injected fault.
@@ -108,11 +111,14 @@ pub(crate) struct FaultList {
 }
 
 /// A request to change the broker's state, whether or not it succeeded.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct AuditEntry {
     /// Sequence number, counted from 1 at startup.
     pub(crate) seq: u64,
+    /// The broker that made the entry. Present only in a cluster.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) broker: Option<i32>,
     /// Time of the entry, in RFC 3339 format.
     pub(crate) at: String,
     /// Time of the entry, in ms since the Unix epoch.
@@ -121,8 +127,7 @@ pub(crate) struct AuditEntry {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) who: Option<String>,
     /// `abort`, `abort-dry-run`, `reaper-run`, `reconcile-run`, `fault-add` or `fault-release`.
-    #[schema(value_type = String)]
-    pub(crate) action: &'static str,
+    pub(crate) action: String,
     /// The transactional id or fault id that the request named.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) target: Option<String>,
@@ -142,7 +147,7 @@ pub(crate) struct AuditEntry {
 }
 
 /// A page of the audit log, newest first.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Audit {
     #[serde(flatten)]
@@ -154,4 +159,7 @@ pub(crate) struct Audit {
     /// Pass as `page_token` to get the next page. Absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next_page_token: Option<String>,
+    /// Live brokers that did not respond in time. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) missing_brokers: Vec<i32>,
 }

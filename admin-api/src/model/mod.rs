@@ -6,19 +6,21 @@
 )]
 
 mod actions;
+mod cluster;
 mod groups;
 mod partitions;
 mod shared;
 mod transactions;
 
 use coordinator::volume::format::rfc3339;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 pub(crate) use actions::{
     AbortOutcome, AbortPlan, Audit, AuditEntry, Fault, FaultList, MarkedPartition, PassOutcome,
     Unfinished,
 };
+pub(crate) use cluster::Cluster;
 pub(crate) use groups::{GroupOffset, GroupOffsets, PendingOffset, PendingTxn};
 pub(crate) use partitions::{LsoView, OpenTxn, Producer, Producers, Remedy};
 pub(crate) use shared::{FenceFile, Fences, IdBlock, MarkerEntry, MarkerQueue, ProducerIds};
@@ -30,15 +32,14 @@ pub(crate) use transactions::{
 use crate::views::TxnViews;
 
 /// Where and when the data in a response was read.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Source {
     /// Id of the responding broker.
     pub(crate) broker: i32,
     /// `owner`: read from the memory of the broker that owns the data. `file`: read from files in
     /// the data directory.
-    #[schema(value_type = String)]
-    pub(crate) source: &'static str,
+    pub(crate) source: String,
     /// Time of the read, in RFC 3339 format.
     pub(crate) as_of: String,
     /// Time of the read, in ms since the Unix epoch.
@@ -48,11 +49,11 @@ pub(crate) struct Source {
 }
 
 impl Source {
-    fn new(views: &dyn TxnViews, source: &'static str) -> Self {
+    fn new(views: &dyn TxnViews, source: &str) -> Self {
         let now_ms = views.now_ms();
         Self {
             broker: views.broker(),
-            source,
+            source: source.into(),
             as_of: rfc3339(now_ms),
             as_of_ms: now_ms,
             staleness_ms: 0,
@@ -76,7 +77,7 @@ pub(crate) fn age(at_ms: i64, now_ms: i64) -> i64 {
 }
 
 /// Partitions of one topic.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub(crate) struct TopicPartitions {
     /// Topic name.
     pub(crate) topic: String,

@@ -1,14 +1,14 @@
 //! A partition: who holds its last stable offset, and its producers.
 
 use coordinator::machine::producer::{BatchMetadata, ProducerEntry};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::transactions::ClientView;
 use super::{Next, SlotGapView, Source};
 
 /// A transaction that is open on a partition.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct OpenTxn {
     /// Producer id.
@@ -23,15 +23,13 @@ pub(crate) struct OpenTxn {
     /// the marker is being written. `queued`: the marker is queued for a broker. `hanging`: the
     /// coordinator has no record of the transaction on this partition and will never end it.
     /// `unknown`: the state could not be confirmed with the coordinator.
-    #[schema(value_type = String)]
-    pub(crate) standing: &'static str,
+    pub(crate) standing: String,
     /// The transactional id, if the coordinator knows the producer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) transactional_id: Option<String>,
     /// Kafka's name for the state of the transactional id at the coordinator.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<String>)]
-    pub(crate) state: Option<&'static str>,
+    pub(crate) state: Option<String>,
     /// Start time, in ms since the Unix epoch, if the coordinator knows the transaction.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) start_ms: Option<i64>,
@@ -52,7 +50,7 @@ pub(crate) struct OpenTxn {
 }
 
 /// A suggested way to unblock the partition.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub(crate) struct Remedy {
     /// Human-readable description.
     pub(crate) text: String,
@@ -68,7 +66,7 @@ pub(crate) struct Remedy {
 }
 
 /// The last stable offset of a partition and the open transactions that hold it back.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct LsoView {
     #[serde(flatten)]

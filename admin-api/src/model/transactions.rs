@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use coordinator::machine::txn::{Client, TopicPartitions as Partitions, TxnEntry, TxnState, shown};
 use coordinator::service::txns::{SlotGap, SlotState};
 use coordinator::volume::format::{HistoryLine, rfc3339};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Source, TopicPartitions, age};
 use crate::views::TxnViews;
 
 /// A Kafka client.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub(crate) struct ClientView {
     /// The client's `client.id`.
     pub(crate) id: String,
@@ -23,12 +23,11 @@ pub(crate) struct ClientView {
 }
 
 /// What happens next if no one intervenes.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Next {
     /// `nothing`, `abort-by-timeout`, `write-markers`, `await-brokers` or `expire`.
-    #[schema(value_type = String)]
-    pub(crate) action: &'static str,
+    pub(crate) action: String,
     /// The transaction's deadline, in ms since the Unix epoch. The next timeout check after it
     /// aborts the transaction. Present only for `abort-by-timeout`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -41,7 +40,7 @@ impl Next {
     /// Nothing does.
     pub(crate) fn nothing(text: &str) -> Self {
         Self {
-            action: "nothing",
+            action: "nothing".into(),
             at_ms: None,
             text: text.to_owned(),
         }
@@ -49,7 +48,7 @@ impl Next {
 }
 
 /// Markers and offset decisions that another broker has not confirmed yet.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct OwedView {
     /// Id of that broker.
@@ -69,7 +68,7 @@ pub(crate) struct OwedView {
 }
 
 /// A transactional id and its current or most recent transaction.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Transaction {
     /// The transactional id.
@@ -79,11 +78,9 @@ pub(crate) struct Transaction {
     /// The slot that stores the id, like a partition of Kafka's `__transaction_state`.
     pub(crate) slot: u32,
     /// Kafka's state name. `PrepareCommit` or `PrepareAbort` while any marker is pending.
-    #[schema(value_type = String)]
-    pub(crate) state: &'static str,
+    pub(crate) state: String,
     /// The state recorded in the slot, ignoring markers queued for other brokers.
-    #[schema(value_type = String)]
-    pub(crate) slot_state: &'static str,
+    pub(crate) slot_state: String,
     /// Producer id.
     pub(crate) producer_id: i64,
     /// Producer epoch.
@@ -175,8 +172,8 @@ impl Transaction {
             transactional_id: id.to_owned(),
             coordinator: source.broker,
             slot: views.slot_of(id),
-            state: shown.state.name(),
-            slot_state: entry.state.name(),
+            state: shown.state.name().into(),
+            slot_state: entry.state.name().into(),
             producer_id: shown.pid.0,
             producer_epoch: shown.epoch.0,
             txn_seq: entry.txn_seq,
@@ -242,7 +239,7 @@ pub(crate) fn next(views: &dyn TxnViews, id: &str, entry: &TxnEntry, now_ms: i64
         ("expire", None, text.to_owned())
     };
     Next {
-        action,
+        action: action.into(),
         at_ms,
         text,
     }
@@ -265,13 +262,12 @@ fn etag(entry: &TxnEntry) -> String {
 }
 
 /// A slot (one partition of the coordinator's state) whose transactional ids cannot be read.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub(crate) struct SlotGapView {
     /// Slot number.
     pub(crate) slot: u32,
     /// `loading`: temporary. `damaged`: corrupt, needs repair. `elsewhere`: on another broker.
-    #[schema(value_type = String)]
-    pub(crate) state: &'static str,
+    pub(crate) state: String,
 }
 
 impl From<SlotGap> for SlotGapView {
@@ -283,13 +279,26 @@ impl From<SlotGap> for SlotGapView {
         };
         Self {
             slot: gap.slot,
-            state,
+            state: state.into(),
         }
     }
 }
 
+impl SlotGapView {
+    /// Keeps the gaps that another broker has too. A slot's owner knows best why it is missing.
+    pub(crate) fn merge(gaps: &mut Vec<Self>, theirs: &[Self]) {
+        gaps.retain_mut(|gap| {
+            let same = theirs.iter().find(|other| other.slot == gap.slot);
+            if let Some(same) = same.filter(|same| same.state != "elsewhere") {
+                gap.clone_from(same);
+            }
+            same.is_some()
+        });
+    }
+}
+
 /// A page of transactional ids.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct TransactionList {
     #[serde(flatten)]
@@ -308,7 +317,7 @@ pub(crate) struct TransactionList {
 }
 
 /// The state of a transaction on one partition.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct PartitionState {
     /// Topic name.
@@ -340,7 +349,7 @@ pub(crate) struct MissingPartition {
 }
 
 /// A group's staged offsets: offsets that take effect only if the transaction commits.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub(crate) struct StagedGroup {
     /// Group id.
     pub(crate) group: String,

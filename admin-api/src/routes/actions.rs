@@ -7,20 +7,20 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::header::IF_MATCH;
 use axum::http::{HeaderMap, HeaderValue, Uri};
-use axum::response::Response;
 use coordinator::machine::txn::{TxnEntry, TxnError, shown};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::Answer;
-use super::transactions::{find, states};
+use super::detail::{find, partitions_of};
 use crate::audit::{Act, Effect};
 use crate::body::{Body, reason};
 use crate::model::{
-    AbortOutcome, AbortPlan, Audit, MarkedPartition, PassOutcome, Source, Transaction, Unfinished,
+    AbortOutcome, AbortPlan, MarkedPartition, PassOutcome, Source, Transaction, Unfinished,
     shown_state,
 };
-use crate::query::{Key, Page, Params, Segments, listed};
+use crate::peers::Query;
+use crate::query::{Params, Segments};
 use crate::views::Pass;
 use crate::{App, Problem};
 
@@ -151,7 +151,7 @@ impl Abort {
                 entry.txn_seq, before.etag
             )));
         }
-        let plan = plan(app, &entry);
+        let plan = plan(app, &entry).await;
         let (outcome, after) = if self.dry_run {
             would(app, &entry, self.session(&entry))?;
             ("would-abort", None)
@@ -261,8 +261,9 @@ fn refused(app: &App, error: TxnError) -> Problem {
     Problem::transaction(error, app.txns.kafka_code(error), detail)
 }
 
-fn plan(app: &App, entry: &TxnEntry) -> AbortPlan {
-    let (states, _) = states(&*app.txns, &shown(entry));
+async fn plan(app: &App, entry: &TxnEntry) -> AbortPlan {
+    // An overloaded broker must still abort.
+    let (states, _) = partitions_of(app, &shown(entry)).await.unwrap_or_default();
     let partitions = states.into_iter().map(|state| MarkedPartition {
         topic: state.topic,
         partition: state.partition,
@@ -279,10 +280,18 @@ fn plan(app: &App, entry: &TxnEntry) -> AbortPlan {
 }
 
 /// A pass that is asked for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 enum Which {
     Reaper,
     Reconcile,
+}
+
+/// A request to run a pass. Every broker runs it on its own slots.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Run {
+    which: Which,
+    who: Option<String>,
+    reason: Option<String>,
 }
 
 /// Abort all timed-out transactions.
@@ -334,14 +343,34 @@ pub(crate) async fn reconcile_run(
 
 async fn run(app: App, uri: &Uri, body: Body<RunRequest>, which: Which) -> Answer<PassOutcome> {
     Params::read(uri, &[])?;
+    let run = Run {
+        which,
+        who: body.who,
+        reason: reason(body.content.reason)?,
+    };
+    let others = app.ask_others::<PassOutcome>(Query::Run(run.clone()));
+    let (own, (parts, missing)) = tokio::join!(run_here(&app, run), others);
+    let mut all = own?;
+    for part in parts {
+        all.done.extend(part.done);
+        all.unfinished.extend(part.unfinished);
+        all.remaining += part.remaining;
+    }
+    all.done.sort_unstable();
+    all.missing_brokers = missing;
+    Ok(Json(all))
+}
+
+pub(crate) async fn run_here(app: &App, run: Run) -> Result<PassOutcome, Problem> {
+    let Run { which, who, reason } = run;
     let action = match which {
         Which::Reaper => "reaper-run",
         Which::Reconcile => "reconcile-run",
     };
     let act = Act {
-        who: body.who,
+        who,
         action,
-        reason: reason(body.content.reason)?,
+        reason,
         ..Act::default()
     };
     let within = app.clone();
@@ -352,7 +381,7 @@ async fn run(app: App, uri: &Uri, body: Body<RunRequest>, which: Which) -> Answe
         };
         ran(&within, act, pass)
     };
-    app.to_the_end(run).await.map(Json)
+    app.to_the_end(run).await
 }
 
 fn ran(app: &App, act: Act, pass: Pass) -> PassOutcome {
@@ -380,39 +409,6 @@ fn ran(app: &App, act: Act, pass: Pass) -> PassOutcome {
         done: pass.done,
         unfinished: unfinished.collect(),
         remaining: pass.remaining,
+        missing_brokers: Vec::new(),
     }
-}
-
-/// List the audit log, newest first.
-///
-/// Returns the last 1,000 aborts, passes and fault changes since startup, including dry runs and
-/// rejected aborts. Every entry is also written to the broker log.
-#[utoipa::path(
-    get,
-    path = "/api/v1/audit",
-    tag = "audit",
-    params(
-        ("page_size" = Option<usize>, Query, description = "Page size, 1 to 1000. Default 100."),
-        ("page_token" = Option<String>, Query, description = "The previous `nextPageToken`.")
-    ),
-    responses(
-        (status = 200, body = Audit),
-        (status = 400, body = Problem, content_type = "application/problem+json")
-    )
-)]
-pub(crate) async fn audit(State(app): State<App>, uri: Uri) -> Result<Response, Problem> {
-    let params = Params::read(&uri, &["page_size", "page_token"])?;
-    let mut page = Page::new(params.page("audit")?);
-    let forgotten = app.audit.visit(|entry| {
-        let newest_first = i64::try_from(entry.seq).map_or(i64::MIN, |seq| -seq);
-        page.offer(Key(newest_first, String::new()), || entry.clone());
-    });
-    let (entries, next_page_token) = page.take("audit");
-    let audit = Audit {
-        source: Source::owner(&*app.txns),
-        entries,
-        forgotten,
-        next_page_token,
-    };
-    Ok(listed(&uri, audit.next_page_token.as_ref(), &audit))
 }

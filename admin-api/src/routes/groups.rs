@@ -5,6 +5,7 @@ use axum::http::Uri;
 use axum::response::Response;
 use coordinator::machine::group::offsets::OffsetTable;
 
+use super::detail::elsewhere;
 use crate::model::{GroupOffset, GroupOffsets, PendingOffset, PendingTxn, Source};
 use crate::query::{Key, Page, Params, Segments, listed};
 use crate::{App, Problem};
@@ -34,10 +35,25 @@ pub(crate) async fn offsets(
     Segments(group): Segments<String>,
     uri: Uri,
 ) -> Result<Response, Problem> {
-    app.beside(move |app| page(app, group, &uri)).await?
+    let asked = uri.clone();
+    let mut page = app.beside(move |app| page(app, group, &asked)).await??;
+    let key = |one: &GroupOffset| (one.topic.clone(), one.partition);
+    let unknown = page.offsets.iter().filter(|one| one.lag.is_none());
+    let theirs = elsewhere(&app, unknown.map(key).collect(), -1).await;
+    for one in &mut page.offsets {
+        if let Some(state) = theirs.get(&key(one)) {
+            one.lag = Some(lag(one.offset, state.high_watermark));
+            one.lag_to_last_stable = Some(lag(one.offset, state.last_stable_offset));
+        }
+    }
+    Ok(listed(&uri, page.next_page_token.as_ref(), &page))
 }
 
-fn page(app: &App, group: String, uri: &Uri) -> Result<Response, Problem> {
+fn lag(offset: i64, end: i64) -> i64 {
+    end.saturating_sub(offset).max(0)
+}
+
+fn page(app: &App, group: String, uri: &Uri) -> Result<GroupOffsets, Problem> {
     let params = Params::read(uri, &["topic", "page_size", "page_token"])?;
     let wanted = params.one("topic")?;
     let is_wanted = |topic: &str| wanted.is_none_or(|wanted| wanted == topic);
@@ -51,7 +67,7 @@ fn page(app: &App, group: String, uri: &Uri) -> Result<Response, Problem> {
             let key = Key(0, format!("{topic} {partition:010}"));
             page.offer(key, || {
                 let bounds = app.txns.bounds(topic, *partition);
-                let lag = |end: i64| end.saturating_sub(committed.offset).max(0);
+                let lag = |end| lag(committed.offset, end);
                 GroupOffset {
                     topic: topic.to_string(),
                     partition: *partition,
@@ -68,7 +84,7 @@ fn page(app: &App, group: String, uri: &Uri) -> Result<Response, Problem> {
     }
     let matched = page.matched;
     let (offsets, next_page_token) = page.take("name");
-    let offsets = GroupOffsets {
+    Ok(GroupOffsets {
         source: Source::owner(&*app.txns),
         pending_count: table.staged().len(),
         pending: pending(&table, &is_wanted),
@@ -76,8 +92,7 @@ fn page(app: &App, group: String, uri: &Uri) -> Result<Response, Problem> {
         matched,
         offsets,
         next_page_token,
-    };
-    Ok(listed(uri, offsets.next_page_token.as_ref(), &offsets))
+    })
 }
 
 fn is_pending(table: &OffsetTable, topic: &str, partition: i32) -> bool {

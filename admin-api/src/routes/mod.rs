@@ -1,6 +1,9 @@
 //! The resources, one a file.
 
 pub(crate) mod actions;
+pub(crate) mod audit;
+mod cluster;
+pub(crate) mod detail;
 pub(crate) mod faults;
 pub(crate) mod groups;
 pub(crate) mod partitions;
@@ -28,7 +31,7 @@ fn documented() -> (Router<App>, OpenApi) {
     info.license = Some(License::new("Apache-2.0"));
     let (router, mut document) = OpenApiRouter::<App>::new()
         .routes(routes!(transactions::list))
-        .routes(routes!(transactions::one))
+        .routes(routes!(detail::one))
         .routes(routes!(transactions::history))
         .routes(routes!(actions::abort))
         .routes(routes!(partitions::lso))
@@ -41,7 +44,8 @@ fn documented() -> (Router<App>, OpenApi) {
         .routes(routes!(actions::reconcile_run))
         .routes(routes!(faults::list, faults::add))
         .routes(routes!(faults::release))
-        .routes(routes!(actions::audit))
+        .routes(routes!(audit::audit))
+        .routes(routes!(cluster::cluster))
         .split_for_parts();
     document.info = info;
     (router, document)

@@ -32,12 +32,9 @@ pub(crate) async fn lso(
     uri: Uri,
 ) -> Answer<LsoView> {
     Params::read(&uri, &[])?;
-    app.beside(move |app| {
-        let look = Looked::at(&*app.txns, &topic, partition)?;
-        let explained = explain(&*app.txns, vec![look]).pop();
-        explained.map(Json).ok_or_else(Problem::not_found)
-    })
-    .await?
+    let look = move |app: &App| Looked::at(&*app.txns, &topic, partition);
+    let explained = explain(&app, vec![app.beside(look).await??]).await?.pop();
+    explained.map(Json).ok_or_else(Problem::not_found)
 }
 
 /// List a partition's producers and their deduplication windows.

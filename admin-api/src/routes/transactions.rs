@@ -1,25 +1,22 @@
-//! Transactional ids: a list, one, and its past.
+//! Transactional ids: their list, and the history of one.
 
 use std::collections::BTreeMap;
 
-use axum::Json;
 use axum::extract::State;
-use axum::http::header::ETAG;
-use axum::http::{HeaderValue, Uri};
-use axum::response::{IntoResponse, Response};
-use coordinator::machine::txn::{Shown, TxnEntry, TxnState, shown};
+use axum::http::Uri;
+use axum::response::Response;
+use coordinator::machine::txn::{TxnEntry, TxnState, shown};
 use coordinator::volume::format::HistoryLine;
 
+use super::detail::find;
 use crate::model::{
-    History, HistoryEntry, MissingPartition, PartitionState, SlotGapView, Source, StagedGroup,
-    Transaction, TransactionDetail, TransactionList, once, shown_state,
+    History, HistoryEntry, SlotGapView, Source, Transaction, TransactionList, once, shown_state,
 };
+use crate::peers::Query;
 use crate::query::{Key, Page, PageAsk, Params, Segments, listed};
 use crate::views::{IdPattern, TxnViews};
 use crate::{App, Problem};
 
-/// Partitions of a transaction that are looked at.
-pub(super) const PARTITIONS_SHOWN_MAX: usize = 1000;
 /// Transitions that are shown, unless the query says otherwise.
 const HISTORY_LIMIT: usize = 200;
 
@@ -56,22 +53,26 @@ impl Order {
         }
     }
 
-    fn key(self, id: &str, entry: &TxnEntry) -> Key {
+    /// `active_since` is the start of a transaction that has not completed.
+    fn key(self, id: &str, active_since: Option<i64>) -> Key {
         let rank = match self {
             Self::Id => 0,
-            Self::Age => {
-                let shown = shown_state(entry);
-                let active = shown == TxnState::Ongoing || shown.prepared().is_some();
-                let start = entry.start_ms.filter(|_| active);
-                start.unwrap_or(i64::MAX)
-            }
+            Self::Age => active_since.unwrap_or(i64::MAX),
         };
         Key(rank, id.to_owned())
+    }
+
+    fn read(params: &Params) -> Result<Self, Problem> {
+        match params.one("sort")? {
+            None | Some("id") => Ok(Self::Id),
+            Some("-age") => Ok(Self::Age),
+            Some(_) => Err(Problem::invalid("sort", "must be id or -age")),
+        }
     }
 }
 
 /// What ids a list has.
-pub(crate) struct Filter {
+struct Filter {
     states: Vec<TxnState>,
     producers: Vec<i64>,
     pattern: Option<IdPattern>,
@@ -88,7 +89,7 @@ pub(crate) struct Filter {
 }
 
 impl Filter {
-    pub(crate) fn read(uri: &Uri, views: &dyn TxnViews) -> Result<Self, Problem> {
+    fn read(uri: &Uri, views: &dyn TxnViews) -> Result<Self, Problem> {
         let params = Params::read(uri, &FILTERS)?;
         let text = |name| Ok::<_, Problem>(params.one(name)?.map(str::to_owned));
         let mut states = Vec::new();
@@ -98,11 +99,7 @@ impl Filter {
             let invalid = || Problem::invalid("state", format!("must be one of {names}"));
             states.push(state.ok_or_else(invalid)?);
         }
-        let order = match params.one("sort")? {
-            None | Some("id") => Order::Id,
-            Some("-age") => Order::Age,
-            Some(_) => return Err(Problem::invalid("sort", "must be id or -age")),
-        };
+        let order = Order::read(&params)?;
         let pattern = params.one("id_pattern")?.filter(|text| !text.is_empty());
         let pattern = pattern.map(|text| {
             let pattern = views.id_pattern(text);
@@ -170,7 +167,7 @@ impl Filter {
 }
 
 /// The page of a list that a filter asks for.
-pub(crate) fn select(views: &dyn TxnViews, filter: &Filter) -> TransactionList {
+fn select(views: &dyn TxnViews, filter: &Filter) -> TransactionList {
     let source = Source::owner(views);
     let (broker, now_ms) = (source.broker, source.as_of_ms);
     let here = filter.coordinator.is_none_or(|wanted| wanted == broker);
@@ -178,10 +175,10 @@ pub(crate) fn select(views: &dyn TxnViews, filter: &Filter) -> TransactionList {
     let mut by_state = BTreeMap::new();
     let gaps = views.visit(&mut |id, entry| {
         if here && filter.lets(id, entry, now_ms) {
-            *by_state
-                .entry(shown_state(entry).name().to_owned())
-                .or_default() += 1;
-            let key = filter.order.key(id, entry);
+            let state = shown_state(entry);
+            *by_state.entry(state.name().to_owned()).or_default() += 1;
+            let is_active = state == TxnState::Ongoing || state.prepared().is_some();
+            let key = filter.order.key(id, entry.start_ms.filter(|_| is_active));
             page.offer(key, || (id.clone(), entry.clone()));
         }
     });
@@ -197,6 +194,35 @@ pub(crate) fn select(views: &dyn TxnViews, filter: &Filter) -> TransactionList {
         missing_slots: gaps.into_iter().map(SlotGapView::from).collect(),
         source,
     }
+}
+
+/// This broker's part of the list.
+pub(crate) async fn own(app: &App, uri: Uri) -> Result<TransactionList, Problem> {
+    app.beside(move |app| Ok(select(&*app.txns, &Filter::read(&uri, &*app.txns)?)))
+        .await?
+}
+
+/// The list of the whole cluster.
+pub(crate) async fn merged(app: &App, uri: &Uri) -> Result<TransactionList, Problem> {
+    let mut list = own(app, uri.clone()).await?;
+    let (parts, _) = app
+        .ask_others::<TransactionList>(Query::Transactions(uri.to_string()))
+        .await;
+    let params = Params::read(uri, &FILTERS)?;
+    let order = Order::read(&params)?;
+    let mut page = Page::new(params.page(order.name())?);
+    let key = |one: &Transaction| order.key(&one.transactional_id, one.age_ms.and(one.start_ms));
+    page.add(list.transactions, list.next_page_token.is_some(), key);
+    for part in parts {
+        list.matched += part.matched;
+        for (state, count) in part.by_state {
+            *list.by_state.entry(state).or_default() += count;
+        }
+        SlotGapView::merge(&mut list.missing_slots, &part.missing_slots);
+        page.add(part.transactions, part.next_page_token.is_some(), key);
+    }
+    (list.transactions, list.next_page_token) = page.take(order.name());
+    Ok(list)
 }
 
 /// List transactional ids.
@@ -232,132 +258,8 @@ pub(crate) fn select(views: &dyn TxnViews, filter: &Filter) -> TransactionList {
     )
 )]
 pub(crate) async fn list(State(app): State<App>, uri: Uri) -> Result<Response, Problem> {
-    app.beside(move |app| {
-        let filter = Filter::read(&uri, &*app.txns)?;
-        let list = select(&*app.txns, &filter);
-        Ok(listed(&uri, list.next_page_token.as_ref(), &list))
-    })
-    .await?
-}
-
-/// Finds an id, or says why it can't be shown.
-pub(super) fn find(app: &App, id: &str) -> Result<TxnEntry, Problem> {
-    match app.txns.transaction(id) {
-        Ok(Some(entry)) => Ok(entry),
-        Ok(None) => Err(Problem::no_such(format!(
-            "transactional id {id:?} does not exist"
-        ))),
-        Err(error) => {
-            let slot = app.txns.slot_of(id);
-            let detail = format!("coordinator slot {slot}: {error}; see /readyz?verbose");
-            Err(Problem::transaction(
-                error,
-                app.txns.kafka_code(error),
-                detail,
-            ))
-        }
-    }
-}
-
-/// Get a transactional id and the state of its transaction on each partition and group.
-#[utoipa::path(
-    get,
-    path = "/api/v1/transactions/{id}",
-    tag = "transactions",
-    params(("id" = String, Path, description = "Transactional id, percent-encoded.")),
-    responses(
-        (status = 200, body = TransactionDetail),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json")
-    )
-)]
-pub(crate) async fn one(
-    State(app): State<App>,
-    Segments(id): Segments<String>,
-    uri: Uri,
-) -> Result<Response, Problem> {
-    Params::read(&uri, &[])?;
-    app.beside(move |app| detail(app, &id)).await?
-}
-
-fn detail(app: &App, id: &str) -> Result<Response, Problem> {
-    let entry = find(app, id)?;
-    let views = &*app.txns;
-    let source = Source::owner(views);
-    let transaction = Transaction::of(views, &source, id, &entry);
-    // What others owe is of the transaction, whatever the slot has by now.
-    let shown = shown(&entry);
-    let (partition_states, partitions_missing) = states(views, &shown);
-    let groups = shown.groups.iter();
-    let staged = groups.map(|group| staged(views, group, &shown)).collect();
-    let etag = HeaderValue::from_str(&transaction.etag).ok();
-    let detail = TransactionDetail {
-        source,
-        transaction,
-        partition_states,
-        partitions_missing,
-        staged,
-    };
-    let mut answer = Json(detail).into_response();
-    if let Some(etag) = etag {
-        answer.headers_mut().insert(ETAG, etag);
-    }
-    Ok(answer)
-}
-
-/// What a transaction has staged in a group.
-fn staged(views: &dyn TxnViews, group: &str, txn: &Shown) -> StagedGroup {
-    let (offsets, reason) = match views.group(group) {
-        Ok(table) => {
-            let staged = table.as_ref().map(|table| table.staged());
-            let staged = staged.and_then(|staged| staged.get(&txn.pid));
-            let offsets = staged.map_or(0, |txn| txn.offsets.values().map(BTreeMap::len).sum());
-            (Some(offsets), None)
-        }
-        Err(error) => (None, Some(error.to_string())),
-    };
-    StagedGroup {
-        group: group.to_owned(),
-        offsets,
-        reason,
-    }
-}
-
-/// The partitions of a transaction as their leader sees them.
-pub(super) fn states(
-    views: &dyn TxnViews,
-    txn: &Shown,
-) -> (Vec<PartitionState>, Vec<MissingPartition>) {
-    let (mut shown, mut missing) = (Vec::new(), Vec::new());
-    let partitions = txn.partitions.iter();
-    let all = partitions.flat_map(|(topic, numbers)| numbers.iter().map(move |n| (topic, *n)));
-    for (topic, partition) in all.take(PARTITIONS_SHOWN_MAX) {
-        let mut first_offset = None;
-        let view = views.partition(topic, partition, &mut |producers| {
-            let producer = producers.producer(txn.pid);
-            first_offset = producer.and_then(|one| one.current_txn_first_offset);
-        });
-        match view {
-            Ok(view) => {
-                let holds = first_offset == Some(view.last_stable);
-                shown.push(PartitionState {
-                    topic: topic.to_string(),
-                    partition,
-                    open: first_offset.is_some(),
-                    first_offset,
-                    holds_last_stable_offset: holds && view.last_stable < view.high_watermark,
-                    last_stable_offset: view.last_stable,
-                    high_watermark: view.high_watermark,
-                });
-            }
-            Err(reason) => missing.push(MissingPartition {
-                topic: topic.to_string(),
-                partition,
-                reason: Problem::from(reason).detail().to_owned(),
-            }),
-        }
-    }
-    (shown, missing)
+    let list = merged(&app, &uri).await?;
+    Ok(listed(&uri, list.next_page_token.as_ref(), &list))
 }
 
 /// Get the state transitions of a transactional id, even if the id has expired.

@@ -242,6 +242,7 @@ const BAD: &[(&str, &str, &str, u16, &str)] = &[
     ("GET", "/api/v1/fences?broker=-", "", 400, "broker"),
     ("GET", "/api/v1/fences?producer_id=", "", 400, "producer_id"),
     ("GET", "/api/v1/fences?page_size=-1", "", 400, "page_size"),
+    ("GET", "/api/v1/cluster?broker=0", "", 400, "broker"),
     ("GET", "/api/v1/producer-ids?broker=0", "", 400, "broker"),
     ("GET", "/api/v1/groups/none/offsets", "", 404, ""),
     ("GET", "/api/v1/groups/loading/offsets", "", 503, ""),

@@ -1,0 +1,171 @@
+//! The members of a cluster, and what they own.
+
+use std::collections::BTreeMap;
+
+use coordinator::service::cluster::{Assignment, Member, Ownership};
+use coordinator::volume::format::Health;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::Source;
+use crate::views::ClusterViews;
+
+/// A broker that has registered on the volume.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ClusterMember {
+    /// Broker id.
+    broker: i32,
+    /// `alive`, `draining`, `dead`, or `unknown` until a heartbeat is seen.
+    state: String,
+    /// Number of the broker's process. It grows with every start.
+    instance: u64,
+    /// Software version.
+    version: String,
+    /// Advertised `HOST:PORT` by listener name.
+    listeners: BTreeMap<String, String>,
+    /// `HOST:PORT` on which it listens for other brokers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    peer: Option<String>,
+    /// Why the responding broker cannot reach this one, if it cannot.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unreachable: Option<String>,
+    /// The transaction slots that it owns.
+    txn_slots: Vec<u32>,
+    /// The group slots that it owns.
+    group_slots: Vec<u32>,
+    /// The shards that it owns.
+    shards: Vec<u32>,
+    /// Number of partitions that it leads.
+    partitions: usize,
+}
+
+/// A set of partitions that have one leader and move together.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+pub(crate) struct Shard {
+    /// Shard number.
+    shard: u32,
+    /// Id of the owning broker.
+    broker: i32,
+    /// Grows with every change of the owner.
+    epoch: u32,
+    /// Number of partitions.
+    partitions: usize,
+}
+
+/// The brokers on a volume, and what each of them owns.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Cluster {
+    #[serde(flatten)]
+    source: Source,
+    /// Cluster id.
+    cluster_id: String,
+    /// Id of the broker that wrote the assignment.
+    controller: i32,
+    /// Grows with every new controller.
+    controller_epoch: u64,
+    /// Grows with every change of the assignment.
+    assignment_version: u64,
+    /// Every registered broker, by id.
+    members: Vec<ClusterMember>,
+    /// Every shard, by number.
+    shards: Vec<Shard>,
+    /// Slots and shards whose owner is draining or dead, such as `shard-3` or `txn-slot-17`.
+    pending_moves: Vec<String>,
+    /// Human-readable remarks on the placement.
+    notes: Vec<String>,
+}
+
+impl Cluster {
+    pub(crate) fn of(source: Source, views: &dyn ClusterViews) -> Self {
+        let (view, roster) = (views.node().view(), views.node().roster().borrow().clone());
+        let (assignment, unreachable) = (&view.assignment, views.unreachable());
+        let weights = view.topics.partitions_by_shard(assignment.shards.len());
+        let shards = (0..).zip(&assignment.shards).zip(weights);
+        let shards = shards.map(|((shard, owner), partitions)| Shard {
+            shard,
+            broker: owner.broker.0,
+            epoch: owner.epoch,
+            partitions,
+        });
+        let shards: Vec<Shard> = shards.collect();
+        let members = roster.members.iter().map(|member| ClusterMember {
+            unreachable: unreachable.get(&member.id.0).cloned(),
+            ..ClusterMember::of(member, assignment, &shards)
+        });
+        let members: Vec<_> = members.collect();
+        let (alive, leaving): (Vec<_>, Vec<_>) = members.iter().partition(|m| m.state == "alive");
+        let total: usize = shards.iter().map(|shard| shard.partitions).sum();
+        let is_crowded =
+            |shard: &&Shard| (shard.partitions.saturating_sub(1)) * alive.len() > total;
+        let notes = shards.iter().filter(is_crowded).map(|shard| {
+            format!(
+                "Shard {} holds {} of {total} partitions. They move together and cannot be \
+                 spread over the brokers; new partitions go to other shards.",
+                shard.shard, shard.partitions
+            )
+        });
+        Self {
+            source,
+            cluster_id: view.cluster_id.to_string(),
+            controller: assignment.controller.0,
+            controller_epoch: assignment.controller_epoch,
+            assignment_version: assignment.version,
+            pending_moves: leaving.into_iter().flat_map(ClusterMember::areas).collect(),
+            notes: notes.collect(),
+            members,
+            shards,
+        }
+    }
+}
+
+impl ClusterMember {
+    fn of(member: &Member, assignment: &Assignment, shards: &[Shard]) -> Self {
+        let own = |areas: &[Ownership]| {
+            let own = (0..)
+                .zip(areas)
+                .filter(|(_, area)| area.broker == member.id);
+            own.map(|(number, _)| number).collect()
+        };
+        let state = match member.health {
+            Some(Health::Alive) => "alive",
+            Some(Health::Draining) => "draining",
+            Some(Health::Dead) => "dead",
+            None => "unknown",
+        };
+        let listeners = member.listeners.iter().map(|listener| {
+            let (host, port) = (&listener.host, listener.port);
+            let address = if host.contains(':') {
+                format!("[{host}]:{port}")
+            } else {
+                format!("{host}:{port}")
+            };
+            (listener.name.clone(), address)
+        });
+        let led = shards.iter().filter(|shard| shard.broker == member.id.0);
+        Self {
+            broker: member.id.0,
+            state: state.to_owned(),
+            instance: member.instance,
+            version: member.version.clone(),
+            listeners: listeners.collect(),
+            peer: member.peer.clone(),
+            unreachable: None,
+            txn_slots: own(&assignment.txn_slots),
+            group_slots: own(&assignment.group_slots),
+            shards: own(&assignment.shards),
+            partitions: led.map(|shard| shard.partitions).sum(),
+        }
+    }
+
+    fn areas(&self) -> impl Iterator<Item = String> {
+        let kinds = [
+            ("shard", &self.shards),
+            ("txn-slot", &self.txn_slots),
+            ("group-slot", &self.group_slots),
+        ];
+        let kinds = kinds.into_iter();
+        kinds.flat_map(|(kind, numbers)| numbers.iter().map(move |n| format!("{kind}-{n}")))
+    }
+}

@@ -1,0 +1,117 @@
+//! Queries between the admin APIs of a cluster's brokers. Each broker responds for what it owns,
+//! and the one that the client asked merges the parts.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use futures_util::future::join_all;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::explain::{self, Known};
+use crate::forward::Forwarded;
+use crate::routes::actions::{self, Run};
+use crate::routes::{self, audit, detail, transactions};
+use crate::views::Responder;
+use crate::{App, Problem};
+
+/// How long a read waits for another broker before it goes on without that broker's part.
+const READ_PATIENCE: Duration = Duration::from_secs(3);
+/// The same for a request that the client needs the other broker's response to.
+const ACTION_PATIENCE: Duration = Duration::from_secs(20);
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Query {
+    Http(Forwarded),
+    /// The page that this URI asks for.
+    Transactions(String),
+    Audit(String),
+    /// The transactional ids of these producers.
+    Owners(BTreeSet<i64>),
+    /// These partitions, with any open transaction of this producer.
+    Partitions(Vec<(String, i32)>, i64),
+    /// What this producer has staged in these groups.
+    Staged(Vec<String>, i64),
+    HeldBack,
+    Run(Run),
+}
+
+/// Makes this broker respond to the others for as long as the result lives.
+pub(crate) fn responder(app: &App) -> Arc<Responder> {
+    let (own, routes) = (app.clone(), routes::router().with_state(app.clone()));
+    let responder: Arc<Responder> = Arc::new(move |query| {
+        let (app, routes) = (own.clone(), routes.clone());
+        Box::pin(async move { respond(&app, routes, &query).await.unwrap_or_default() })
+    });
+    if let Some(cluster) = app.txns.cluster() {
+        cluster.respond_with(Arc::downgrade(&responder));
+    }
+    responder
+}
+
+async fn respond(app: &App, routes: Router, query: &str) -> Option<String> {
+    fn json(part: Result<impl Serialize, Problem>) -> Option<String> {
+        serde_json::to_string(&part.ok()?).ok()
+    }
+    match serde_json::from_str(query).ok()? {
+        Query::Http(request) => json(Ok(request.serve(routes).await?)),
+        Query::Transactions(uri) => json(transactions::own(app, uri.parse().ok()?).await),
+        Query::Audit(uri) => json(audit::own(app, &uri.parse().ok()?)),
+        Query::Owners(wanted) => json(app.beside(move |app| Known::own(app, &wanted)).await),
+        Query::Partitions(partitions, pid) => {
+            let states = move |app: &App| detail::states(&*app.txns, partitions, pid).0;
+            json(app.beside(states).await)
+        }
+        Query::Staged(groups, pid) => json(Ok(detail::staged(&*app.txns, groups, pid))),
+        Query::HeldBack => json(explain::held_back_here(app).await),
+        Query::Run(run) => json(actions::run_here(app, run).await),
+    }
+}
+
+impl App {
+    /// The other live brokers.
+    pub(crate) fn others(&self) -> Vec<i32> {
+        let Some(cluster) = self.txns.cluster() else {
+            return Vec::new();
+        };
+        let roster = cluster.node().roster().borrow().clone();
+        let live = roster.members.iter().filter(|member| member.is_live());
+        let ids = live.map(|member| member.id.0);
+        ids.filter(|id| *id != self.txns.broker()).collect()
+    }
+
+    pub(crate) async fn ask<T: DeserializeOwned>(
+        &self,
+        broker: i32,
+        query: &Query,
+    ) -> Result<T, String> {
+        let cluster = self
+            .txns
+            .cluster()
+            .ok_or("this broker is not in a cluster")?;
+        let patience = match query {
+            Query::Http(_) | Query::Run(_) => ACTION_PATIENCE,
+            _ => READ_PATIENCE,
+        };
+        let query = serde_json::to_string(query).map_err(|error| error.to_string())?;
+        let response = cluster.ask(broker, query, patience).await?;
+        serde_json::from_str(&response).map_err(|_| "it is starting or overloaded".to_owned())
+    }
+
+    /// The parts of the other brokers, and the brokers whose part is missing.
+    pub(crate) async fn ask_others<T: DeserializeOwned>(&self, query: Query) -> (Vec<T>, Vec<i32>) {
+        let others = self.others();
+        let responses = join_all(others.iter().map(|broker| self.ask(*broker, &query))).await;
+        let (mut parts, mut missing) = (Vec::new(), Vec::new());
+        for (broker, response) in others.into_iter().zip(responses) {
+            match response {
+                Ok(part) => parts.push(part),
+                Err(_) => missing.push(broker),
+            }
+        }
+        (parts, missing)
+    }
+}

@@ -1,0 +1,79 @@
+//! The audit log.
+
+use axum::extract::State;
+use axum::http::Uri;
+use axum::response::Response;
+
+use crate::model::{Audit, AuditEntry, Source};
+use crate::peers::Query;
+use crate::query::{Key, Page, Params, listed};
+use crate::{App, Problem};
+
+/// List the audit log, newest first.
+///
+/// Returns the last 1,000 aborts, passes and fault changes since startup, including dry runs and
+/// rejected aborts. Every entry is also written to the broker log.
+#[utoipa::path(
+    get,
+    path = "/api/v1/audit",
+    tag = "audit",
+    params(
+        ("page_size" = Option<usize>, Query, description = "Page size, 1 to 1000. Default 100."),
+        ("page_token" = Option<String>, Query, description = "The previous `nextPageToken`.")
+    ),
+    responses(
+        (status = 200, body = Audit),
+        (status = 400, body = Problem, content_type = "application/problem+json")
+    )
+)]
+pub(crate) async fn audit(State(app): State<App>, uri: Uri) -> Result<Response, Problem> {
+    let mut audit = own(&app, &uri)?;
+    let (parts, missing) = app.ask_others::<Audit>(Query::Audit(uri.to_string())).await;
+    let mut page = page(&uri)?;
+    page.add(audit.entries, audit.next_page_token.is_some(), key);
+    for part in parts {
+        audit.forgotten += part.forgotten;
+        page.add(part.entries, part.next_page_token.is_some(), key);
+    }
+    (audit.entries, audit.next_page_token) = page.take("audit");
+    audit.missing_brokers = missing;
+    Ok(listed(&uri, audit.next_page_token.as_ref(), &audit))
+}
+
+/// This broker's part of the log.
+pub(crate) fn own(app: &App, uri: &Uri) -> Result<Audit, Problem> {
+    let mut page = page(uri)?;
+    let is_shared = app.txns.cluster().is_some_and(|it| it.node().is_shared());
+    let forgotten = app.audit.visit(|entry| {
+        let mut entry = entry.clone();
+        entry.broker = is_shared.then(|| app.txns.broker());
+        page.offer(key(&entry), || entry);
+    });
+    let (entries, next_page_token) = page.take("audit");
+    Ok(Audit {
+        source: Source::owner(&*app.txns),
+        entries,
+        forgotten,
+        next_page_token,
+        missing_brokers: Vec::new(),
+    })
+}
+
+fn page(uri: &Uri) -> Result<Page<AuditEntry>, Problem> {
+    let params = Params::read(uri, &["page_size", "page_token"])?;
+    Ok(Page::new(params.page("audit")?))
+}
+
+/// Newest first. Each broker numbers its own entries, so a cluster's are ordered by time.
+fn key(entry: &AuditEntry) -> Key {
+    match entry.broker {
+        Some(broker) => Key(
+            -entry.at_ms,
+            format!("{:020} {broker}", u64::MAX - entry.seq),
+        ),
+        None => Key(
+            i64::try_from(entry.seq).map_or(i64::MIN, |seq| -seq),
+            String::new(),
+        ),
+    }
+}

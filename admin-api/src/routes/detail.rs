@@ -1,0 +1,183 @@
+//! One transactional id, with the state of its transaction on each partition and group.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::header::ETAG;
+use axum::http::{HeaderValue, Uri};
+use axum::response::{IntoResponse, Response};
+use coordinator::machine::txn::{Shown, TxnEntry, shown};
+
+use crate::model::{
+    MissingPartition, PartitionState, Source, StagedGroup, Transaction, TransactionDetail,
+};
+use crate::peers::Query;
+use crate::query::{Params, Segments};
+use crate::views::TxnViews;
+use crate::{App, Problem};
+
+/// Partitions of a transaction that are looked at.
+const PARTITIONS_SHOWN_MAX: usize = 1000;
+
+type States = (Vec<PartitionState>, Vec<MissingPartition>);
+
+/// Finds an id, or says why it can't be shown.
+pub(super) fn find(app: &App, id: &str) -> Result<TxnEntry, Problem> {
+    match app.txns.transaction(id) {
+        Ok(Some(entry)) => Ok(entry),
+        Ok(None) => Err(Problem::no_such(format!(
+            "transactional id {id:?} does not exist"
+        ))),
+        Err(error) => {
+            let slot = app.txns.slot_of(id);
+            let detail = format!("coordinator slot {slot}: {error}; see /readyz?verbose");
+            Err(Problem::transaction(
+                error,
+                app.txns.kafka_code(error),
+                detail,
+            ))
+        }
+    }
+}
+
+/// Get a transactional id and the state of its transaction on each partition and group.
+#[utoipa::path(
+    get,
+    path = "/api/v1/transactions/{id}",
+    tag = "transactions",
+    params(("id" = String, Path, description = "Transactional id, percent-encoded.")),
+    responses(
+        (status = 200, body = TransactionDetail),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+        (status = 503, body = Problem, content_type = "application/problem+json")
+    )
+)]
+pub(crate) async fn one(
+    State(app): State<App>,
+    Segments(id): Segments<String>,
+    uri: Uri,
+) -> Result<Response, Problem> {
+    Params::read(&uri, &[])?;
+    let entry = find(&app, &id)?;
+    let source = Source::owner(&*app.txns);
+    let transaction = Transaction::of(&*app.txns, &source, &id, &entry);
+    // What others owe is of the transaction, whatever the slot has by now.
+    let shown = shown(&entry);
+    let (partition_states, partitions_missing) = partitions_of(&app, &shown).await?;
+    let etag = HeaderValue::from_str(&transaction.etag).ok();
+    let detail = TransactionDetail {
+        source,
+        transaction,
+        partition_states,
+        partitions_missing,
+        staged: groups_of(&app, &shown).await,
+    };
+    let mut answer = Json(detail).into_response();
+    if let Some(etag) = etag {
+        answer.headers_mut().insert(ETAG, etag);
+    }
+    Ok(answer)
+}
+
+/// What a transaction has staged, according to the coordinators of its groups.
+async fn groups_of(app: &App, txn: &Shown) -> Vec<StagedGroup> {
+    let groups: Vec<String> = txn.groups.iter().map(ToString::to_string).collect();
+    let mut all = staged(&*app.txns, groups.clone(), txn.pid.0);
+    if all.iter().any(|group| group.offsets.is_none()) {
+        let (parts, _) = app
+            .ask_others::<Vec<StagedGroup>>(Query::Staged(groups, txn.pid.0))
+            .await;
+        for part in parts {
+            let known = all
+                .iter_mut()
+                .zip(part)
+                .filter(|(_, theirs)| theirs.offsets.is_some());
+            known.for_each(|(own, theirs)| *own = theirs);
+        }
+    }
+    all
+}
+
+/// What a producer has staged in groups, as far as this broker coordinates them.
+pub(crate) fn staged(views: &dyn TxnViews, groups: Vec<String>, pid: i64) -> Vec<StagedGroup> {
+    let one = |group: String| {
+        let offsets = views.group(&group).map(|table| {
+            let mut staged = table.iter().flat_map(|table| table.staged());
+            let txn = staged.find(|(other, _)| other.0 == pid);
+            txn.map_or(0, |(_, txn)| txn.offsets.values().map(BTreeMap::len).sum())
+        });
+        StagedGroup {
+            group,
+            offsets: offsets.ok(),
+            reason: offsets.err().map(|error| error.to_string()),
+        }
+    };
+    groups.into_iter().map(one).collect()
+}
+
+/// The partitions of a transaction as their leaders see them.
+pub(super) async fn partitions_of(app: &App, txn: &Shown) -> Result<States, Problem> {
+    let all = txn.partitions.iter();
+    let all = all.flat_map(|(topic, numbers)| numbers.iter().map(|n| (topic.to_string(), *n)));
+    let (all, pid) = (all.take(PARTITIONS_SHOWN_MAX).collect(), txn.pid.0);
+    let (mut found, mut missing) = app.beside(move |app| states(&*app.txns, all, pid)).await?;
+    let key = |one: &MissingPartition| (one.topic.clone(), one.partition);
+    let mut theirs = elsewhere(app, missing.iter().map(key).collect(), pid).await;
+    missing.retain(|one| {
+        theirs
+            .remove(&key(one))
+            .map(|state| found.push(state))
+            .is_none()
+    });
+    found.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+    Ok((found, missing))
+}
+
+/// Those of `partitions` that other brokers lead.
+pub(super) async fn elsewhere(
+    app: &App,
+    partitions: Vec<(String, i32)>,
+    pid: i64,
+) -> BTreeMap<(String, i32), PartitionState> {
+    if partitions.is_empty() {
+        return BTreeMap::new();
+    }
+    let (parts, _) = app
+        .ask_others::<Vec<PartitionState>>(Query::Partitions(partitions, pid))
+        .await;
+    let keyed = |state: PartitionState| ((state.topic.clone(), state.partition), state);
+    parts.into_iter().flatten().map(keyed).collect()
+}
+
+/// Partitions with any open transaction of a producer, as far as this broker leads them.
+pub(crate) fn states(views: &dyn TxnViews, partitions: Vec<(String, i32)>, pid: i64) -> States {
+    let (mut shown, mut missing) = (Vec::new(), Vec::new());
+    for (topic, partition) in partitions {
+        let mut first_offset = None;
+        let view = views.partition(&topic, partition, &mut |producers| {
+            let own = producers.open_txns().find(|(_, other)| other.0 == pid);
+            first_offset = own.map(|(first_offset, _)| first_offset);
+        });
+        match view {
+            Ok(view) => {
+                let holds = first_offset == Some(view.last_stable);
+                shown.push(PartitionState {
+                    topic,
+                    partition,
+                    open: first_offset.is_some(),
+                    first_offset,
+                    holds_last_stable_offset: holds && view.last_stable < view.high_watermark,
+                    last_stable_offset: view.last_stable,
+                    high_watermark: view.high_watermark,
+                });
+            }
+            Err(reason) => missing.push(MissingPartition {
+                topic,
+                partition,
+                reason: Problem::from(reason).detail().to_owned(),
+            }),
+        }
+    }
+    (shown, missing)
+}
