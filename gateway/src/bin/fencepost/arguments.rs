@@ -18,6 +18,7 @@ use crate::commands::produce::Produce;
 use crate::commands::store::Store;
 use crate::commands::topic::Topic;
 use crate::commands::txn::Txn;
+use crate::commands::volume::VolumeCommand;
 
 /// Kafka protocol gateway in front of a log store.
 #[derive(Debug, Parser)]
@@ -55,6 +56,8 @@ pub(super) enum Command {
     Topic(Topic),
     /// Inspect and abort transactions
     Txn(Txn),
+    /// Test whether a file system is suitable for a data directory
+    Volume(VolumeCommand),
 }
 
 #[derive(Debug, Clone, Default, Args)]

@@ -40,6 +40,7 @@ fn main() -> ExitCode {
         Command::Store(store) => ask(store.run()),
         Command::Topic(topic) => ask(topic.run()),
         Command::Txn(txn) => ask(txn.run()),
+        Command::Volume(volume) => output::finish(volume.run()),
     }
 }
 

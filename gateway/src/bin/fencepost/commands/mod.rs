@@ -11,3 +11,4 @@ pub(crate) mod produce;
 pub(crate) mod store;
 pub(crate) mod topic;
 pub(crate) mod txn;
+pub(crate) mod volume;

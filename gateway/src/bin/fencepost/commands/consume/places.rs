@@ -246,7 +246,7 @@ mod tests {
         assert_eq!(of(Bound::At(20), None), Ok((20, i64::MAX)));
         for outside in [9, 21] {
             let error = of(Bound::At(outside), None).unwrap_err();
-            assert!(error.to_string().ends_with("must be 10 to 20"), "{error}");
+            assert!(error.to_string().ends_with("which has 10 to 20"), "{error}");
         }
     }
 }
