@@ -3,19 +3,23 @@
 //! Up: volume, claims of the node, index, shards of the store, producer ids, partitions. Down: the
 //! reverse, after requests were drained.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use admin_api::TxnViews;
-use coordinator::service::cluster::{ClusterNode, Levels, NodeConfig, NodeStatus, StartError};
+use coordinator::service::cluster::{
+    ClusterNode, Levels, Membership, NodeConfig, NodeStatus, StartError,
+};
 use coordinator::service::fences::{FenceFiles, Fences};
 use coordinator::service::groups::{GroupFiles, Groups, Offsets};
 use coordinator::service::marker_queue::{MarkerQueues, QueueFiles};
 use coordinator::service::producer_ids::ProducerIds;
 use coordinator::service::txns::{SlotFiles, TxnConfig, Txns};
 use coordinator::volume::format::Listener;
-use store_adapter::ids::{BrokerId, ShardId};
+use futures_util::future::join_all;
+use store_adapter::ids::{BrokerId, OwnerEpoch, ShardId};
 use store_adapter::journal::{
     FlushPolicy, IndexStore, JournalConfig, JournalCounters, JournalStore, SledIndex,
 };
@@ -28,6 +32,8 @@ use store_adapter::strict::{StrictConfig, StrictStore};
 use store_adapter::volume::{Reserve, SpaceWatch, Volume, VolumeError};
 
 use crate::app::admin::Transactions;
+pub use crate::app::cluster::Sharing;
+use crate::broker::link::Link;
 use crate::broker::txns::history::History;
 use crate::broker::txns::hold::Holds;
 use crate::broker::txns::{self, NodeHomes, QueuePasses, start_passes};
@@ -39,7 +45,7 @@ pub use crate::config::StoreKind;
 use crate::protocol::features::{TRANSACTION_VERSION, transaction_version};
 
 /// How long a broker that stops waits for the files of its transaction slots.
-const FLUSH_FOR: Duration = Duration::from_secs(2);
+pub(super) const FLUSH_FOR: Duration = Duration::from_secs(2);
 
 /// A listener as clients see it.
 #[derive(Debug, Clone)]
@@ -154,46 +160,7 @@ impl Running {
     /// # Errors
     /// See [`BootError`].
     pub async fn start(env: Env, outside: Outside, config: BootConfig) -> Result<Self, BootError> {
-        let volume = Arc::clone(&outside.volume);
-        let index = Arc::clone(&outside.index);
-        let peers = Arc::clone(&outside.peers);
-        // First of all: it refuses a double start, which the index would only wait for.
-        let node = start_node(&env, outside, &config).await?;
-        let store: Arc<dyn LogStore> = match &config.store {
-            StoreKind::Memory => Arc::new(MemoryStore::new()),
-            StoreKind::Strict { uncertain_every } => {
-                let strict = StrictConfig {
-                    uncertain_every: *uncertain_every,
-                    ..StrictConfig::default()
-                };
-                Arc::new(StrictStore::new(env.clone(), strict))
-            }
-            StoreKind::Kv { root } => {
-                let kv = KvConfig {
-                    broker: config.broker_id,
-                    flush: config.flush,
-                    queue_bytes: config.journal_queue_bytes,
-                    space: config.space.clone(),
-                    reserve: config.reserve,
-                    ..KvConfig::default()
-                };
-                Arc::new(KvStore::new(env.clone(), volume, root.clone(), kv))
-            }
-            StoreKind::Sled => {
-                let journal = JournalConfig {
-                    broker: config.broker_id,
-                    flush: config.flush,
-                    segment_bytes: config.journal_segment_bytes,
-                    queue_bytes: config.journal_queue_bytes,
-                    counters: Arc::clone(&config.journal_counters),
-                    space: config.space.clone(),
-                    reserve: config.reserve,
-                    ..JournalConfig::default()
-                };
-                Arc::new(JournalStore::new(env.clone(), volume, index, journal))
-            }
-        };
-        Self::start_services(env, node, config, store, peers).await
+        Self::join(env, outside, config, None, None).await
     }
 
     /// Brings a broker up on a store whose shards are not open yet.
@@ -206,24 +173,44 @@ impl Running {
         config: BootConfig,
         store: Arc<dyn LogStore>,
     ) -> Result<Self, BootError> {
-        let peers = Arc::clone(&outside.peers);
-        let node = start_node(&env, outside, &config).await?;
-        Self::start_services(env, node, config, store, peers).await
+        Self::join(env, outside, config, None, Some(store)).await
+    }
+
+    /// Brings a broker up. With `sharing` it joins the brokers that run on the volume, and
+    /// [`Outside::peers`] is not used. Without a `store`, the configured one is used.
+    ///
+    /// # Errors
+    /// See [`BootError`].
+    pub async fn join(
+        env: Env,
+        outside: Outside,
+        mut config: BootConfig,
+        sharing: Option<Sharing>,
+        store: Option<Arc<dyn LogStore>>,
+    ) -> Result<Self, BootError> {
+        let (mut index, peers) = (Arc::clone(&outside.index), Arc::clone(&outside.peers));
+        let membership = sharing.as_ref().map(|sharing| sharing.membership.clone());
+        // First of all: it refuses a double start, which the index would only wait for.
+        let node = start_node(&env, outside, &config, membership).await?;
+        if let Some(sharing) = sharing.as_ref().filter(|_| node.is_shared()) {
+            index = sharing.index.clone().unwrap_or(index);
+            let own = config.journal_segment_bytes;
+            config.journal_segment_bytes = sharing.segment_bytes.unwrap_or(own);
+        }
+        let store = store.unwrap_or_else(|| new_store(&env, &config, node.volume(), index));
+        let link = sharing.map(|sharing| Link::new(&env, &node, sharing.transport));
+        let peers = link.clone().map_or(peers, |link| Arc::new(link));
+        let open = open_shards(&node, &*store).await?;
+        Ok(Self::start_services(env, node, config, (store, open), (peers, link)).await)
     }
 
     async fn start_services(
         env: Env,
         node: ClusterNode,
         config: BootConfig,
-        store: Arc<dyn LogStore>,
-        peers: Arc<dyn Peers>,
-    ) -> Result<Self, BootError> {
-        for (shard, owner) in node.shards() {
-            match store.open_shard(shard, owner).await {
-                Ok(opened) => report_opened(&opened),
-                Err(error) => leave_closed(&node, shard, error).await?,
-            }
-        }
+        (store, open): (Arc<dyn LogStore>, BTreeMap<ShardId, OwnerEpoch>),
+        (peers, link): (Arc<dyn Peers>, Option<Link>),
+    ) -> Self {
         let block_file = Arc::new(node.block_file());
         let routing = Arc::new(node.clone());
         let groups = Groups::start(&env, config.broker.groups.clone(), routing);
@@ -242,7 +229,10 @@ impl Running {
         };
         let history = History::start(&env, node.volume(), node.txn_slots());
         let holds = Holds::new(&env);
-        let ports = txns::ports(ids, fences.clone(), &passes, history.clone());
+        let mut ports = txns::ports(ids, fences.clone(), &passes, history.clone());
+        if let Some(link) = &link {
+            ports = txns::hints::with_hints(ports, link);
+        }
         let ports = holds.around(ports);
         let txns = Txns::start(
             &env,
@@ -270,15 +260,24 @@ impl Running {
             volume: node.volume(),
             space: config.space,
         };
-        let broker = Broker::start(parts).await;
+        let broker = Broker::start_linked(parts, open, link).await;
         passes.markers.bind(&broker);
         start_passes(&broker, passes);
-        Ok(Self {
+        let running = Self {
             broker,
             node,
             history,
             holds,
-        })
+        };
+        running.follow_slots();
+        running
+    }
+
+    fn follow_slots(&self) {
+        let (broker, node, history) =
+            (self.broker.clone(), self.node.clone(), self.history.clone());
+        let follow = async move { broker.follow_slots(&node, &history).await };
+        drop(txns::spawn(&self.broker, "slots", follow));
     }
 
     /// What the admin surface sees of transactions, and does about them.
@@ -305,6 +304,66 @@ impl Running {
     }
 }
 
+fn new_store(
+    env: &Env,
+    config: &BootConfig,
+    volume: Arc<dyn Volume>,
+    index: Arc<dyn IndexStore>,
+) -> Arc<dyn LogStore> {
+    match &config.store {
+        StoreKind::Memory => Arc::new(MemoryStore::new()),
+        StoreKind::Strict { uncertain_every } => {
+            let strict = StrictConfig {
+                uncertain_every: *uncertain_every,
+                ..StrictConfig::default()
+            };
+            Arc::new(StrictStore::new(env.clone(), strict))
+        }
+        StoreKind::Kv { root } => {
+            let kv = KvConfig {
+                broker: config.broker_id,
+                flush: config.flush,
+                queue_bytes: config.journal_queue_bytes,
+                space: config.space.clone(),
+                reserve: config.reserve,
+                ..KvConfig::default()
+            };
+            Arc::new(KvStore::new(env.clone(), volume, root.clone(), kv))
+        }
+        StoreKind::Sled => {
+            let journal = JournalConfig {
+                broker: config.broker_id,
+                flush: config.flush,
+                segment_bytes: config.journal_segment_bytes,
+                queue_bytes: config.journal_queue_bytes,
+                counters: Arc::clone(&config.journal_counters),
+                space: config.space.clone(),
+                reserve: config.reserve,
+                ..JournalConfig::default()
+            };
+            Arc::new(JournalStore::new(env.clone(), volume, index, journal))
+        }
+    }
+}
+
+/// Opens the shards that this broker owns, and returns them.
+async fn open_shards(
+    node: &ClusterNode,
+    store: &dyn LogStore,
+) -> Result<BTreeMap<ShardId, OwnerEpoch>, BootError> {
+    let shards = node.shards();
+    let opening = shards
+        .iter()
+        .map(|(shard, owner)| store.open_shard(*shard, *owner));
+    for (opened, (shard, _)) in join_all(opening).await.into_iter().zip(&shards) {
+        match opened {
+            Ok(opened) => report_opened(&opened),
+            Err(error) => leave_closed(node, *shard, error).await?,
+        }
+    }
+    Ok(shards.into_iter().collect())
+}
+
 /// Goes on without a shard that is damaged, or for which there is no space now: the others serve,
 /// and this one is answered with retriable errors.
 async fn leave_closed(
@@ -324,6 +383,8 @@ async fn leave_closed(
             tracing::debug!(shard, %error, "shard is offline until disk space is freed");
             Ok(())
         }
+        // It has moved on already.
+        StoreError::Fenced if node.is_shared() => Ok(()),
         _ => Err(BootError::Shard { shard, error }),
     }
 }
@@ -357,6 +418,7 @@ async fn start_node(
     env: &Env,
     outside: Outside,
     config: &BootConfig,
+    membership: Option<Membership>,
 ) -> Result<ClusterNode, StartError> {
     let node = NodeConfig {
         broker_id: config.broker_id,
@@ -378,8 +440,15 @@ async fn start_node(
         ..
     } = outside;
     let new_id = wanted.map(str::to_owned);
-    let node =
-        ClusterNode::start_with_id(env.clone(), volume, host, identity, node, new_id).await?;
+    let node = ClusterNode::join(
+        env.clone(),
+        volume,
+        (host, identity),
+        node,
+        new_id,
+        membership,
+    )
+    .await?;
     let actual = node.view().cluster_id.clone();
     if wanted.is_some_and(|wanted| *wanted != *actual) {
         tracing::warn!(wanted, %actual, "cluster.id is ignored: the data directory has another ID");

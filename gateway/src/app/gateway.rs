@@ -22,9 +22,11 @@ use tokio_util::sync::CancellationToken;
 
 use crate::app::admin::{self, Health, HealthParts};
 use crate::app::boot::{BootConfig, BootError, NamedListener, Outside, Running, StoreKind};
+use crate::app::cluster::{PeerPort, Sharing};
+use crate::app::sockets::{bind, host_and_port};
 use crate::app::starting::Starting;
 use crate::broker::{Advertised, Broker, NoPeers};
-use crate::config::{Config, ConfigError, ListenerConfig, Origin, Settings};
+use crate::config::{ClusterConfig, Config, ConfigError, Origin, Settings};
 use crate::metrics::{Metrics, Sources};
 use crate::net::connection::{Senders, Shared};
 use crate::net::server::{Listener, Server};
@@ -195,6 +197,8 @@ impl Gateway {
                 source,
             })?;
         let addresses = Addresses::new(&sockets, &listeners, admin_address);
+        let cluster = ClusterConfig::new(&config.broker.settings)?;
+        let peer_port = PeerPort::new(&config, &cluster)?;
         let journal = Arc::default();
         let mut outside = outside(&env, &config, volume)?;
         let space = SpaceWatch::with_reserve(&env, outside.volume, config.reserve);
@@ -206,7 +210,14 @@ impl Gateway {
             admin: &admin_socket,
             token: config.admin_token.as_ref(),
         };
-        let running = boot(&starting, &config, &outside, listeners, &journal).await?;
+        let running = boot(
+            &starting,
+            (&config, &cluster),
+            &outside,
+            listeners,
+            &journal,
+        )
+        .await?;
         let metrics = Arc::new(Metrics::new(&sources(&config, &running, &space, &journal)));
         let shared = Shared {
             clock: Arc::clone(&env.clock),
@@ -228,10 +239,10 @@ impl Gateway {
             requests: shared.budget.clone(),
         });
         let stop_admin = CancellationToken::new();
-        let beat = Arc::clone(&health).beat_until(stop_admin.clone());
-        drop(env.runtime.spawn("beat", Box::pin(beat)));
+        health.start_beating(stop_admin.clone());
         let shown = admin_parts(&env, &config, &running, &health);
         let admin = admin::serve(&env, admin_socket, shown, stop_admin.clone());
+        peer_port.serve(&running, stop_admin.clone());
         let stack = stack::compose(Service(running.broker.clone()), &metrics, &env.clock);
         let server = Server::start(sockets, &stack, &env, shared, config.limits.clone());
         Ok(Self {
@@ -287,6 +298,7 @@ impl Gateway {
     /// Stops in order; see the module. True if every request was answered in time.
     pub async fn shutdown(self) -> bool {
         self.health.drain();
+        self.running.hand_over(self.config.drain).await;
         self.running.broker.begin_stop();
         let complete = self.server.drain(self.config.drain).await;
         if !complete {
@@ -356,50 +368,7 @@ fn admin_parts(
 
 fn told(listener: &NamedListener) -> (String, String) {
     let Advertised { host, port } = &listener.advertised;
-    let host = if host.contains(':') {
-        format!("[{host}]")
-    } else {
-        host.clone()
-    };
-    (listener.name.clone(), format!("{host}:{port}"))
-}
-
-/// Binds every listener; a port 0 that clients would be told becomes the one that was taken.
-fn bind(listeners: &[ListenerConfig]) -> Result<(Vec<Listener>, Vec<NamedListener>), StartError> {
-    let mut sockets = Vec::new();
-    let mut named = Vec::new();
-    for listener in listeners {
-        let port = listener.bind.port;
-        let sharing = listeners.iter().filter(|other| other.bind.port == port);
-        let shares_port = port != 0 && sharing.count() > 1;
-        let socket = bind_one(listener, shares_port).map_err(|source| StartError::Bind {
-            key: "listeners",
-            address: format!("{}:{}", listener.bind.host, listener.bind.port),
-            source,
-        })?;
-        let port = match listener.advertised.port {
-            0 => socket.address.port(),
-            port => port,
-        };
-        let host = listener.advertised.host.clone();
-        named.push(NamedListener {
-            name: listener.name.clone(),
-            advertised: Advertised { host, port },
-        });
-        sockets.push(socket);
-    }
-    Ok((sockets, named))
-}
-
-fn bind_one(listener: &ListenerConfig, shares_port: bool) -> io::Result<Listener> {
-    let mut failed = io::Error::from(io::ErrorKind::NotFound);
-    for address in listener.bind.bind_addresses()? {
-        match Listener::bind_family(address, shares_port) {
-            Ok(socket) => return Ok(socket),
-            Err(error) => failed = error,
-        }
-    }
-    Err(failed)
+    (listener.name.clone(), host_and_port(host, *port))
 }
 
 fn outside(
@@ -426,7 +395,7 @@ fn outside(
 
 async fn boot(
     starting: &Starting<'_>,
-    config: &Config,
+    (config, cluster): (&Config, &ClusterConfig),
     outside: &Outside,
     listeners: Vec<NamedListener>,
     journal: &Arc<JournalCounters>,
@@ -434,7 +403,7 @@ async fn boot(
     let boot = BootConfig {
         broker_id: config.broker_id,
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        shards: 1,
+        shards: cluster.shards,
         store: config.store.clone(),
         flush: config.flush,
         journal_segment_bytes: config.journal_segment_bytes,
@@ -450,10 +419,22 @@ async fn boot(
         reserve: config.reserve,
     };
     let env = starting.env;
-    let start = || -> BoxFuture<'static, _> {
-        Box::pin(Running::start(env.clone(), outside.clone(), boot.clone()))
+    let started = match Sharing::real(env, config, cluster) {
+        Ok(sharing) => {
+            let start = || -> BoxFuture<'static, _> {
+                let (outside, sharing) = (outside.clone(), Some(sharing.clone()));
+                Box::pin(Running::join(
+                    env.clone(),
+                    outside,
+                    boot.clone(),
+                    sharing,
+                    None,
+                ))
+            };
+            starting.until_started(start).await
+        }
+        Err(error) => Err(cluster::StartError::Identity(error.to_string()).into()),
     };
-    let started = starting.until_started(start).await;
     let running = started.map_err(|error| StartError::Boot {
         dir: config.data_dir.display().to_string(),
         error,

@@ -3,5 +3,7 @@
 
 mod admin;
 pub mod boot;
+mod cluster;
 pub mod gateway;
+mod sockets;
 mod starting;

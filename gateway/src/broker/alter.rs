@@ -99,21 +99,17 @@ impl Broker {
         Ok(())
     }
 
-    /// Changes what was set of this broker, or of every broker; with `validate_only` only checks.
+    /// Changes the configs of one broker, or with `None` of all; with `validate_only` only checks.
     /// It is durable and in force when it returns.
     pub(crate) async fn alter_broker_configs(
         &self,
-        of_all: bool,
+        broker: Option<i32>,
         change: impl FnOnce(&Configs) -> Result<Configs, TopicError> + Send,
         validate_only: bool,
     ) -> Result<(), TopicError> {
         let _one_at_a_time = self.hosted.changing.lock().await;
-        let (before, id) = (self.catalogue.broker_configs(), self.id.0);
-        let name = if of_all {
-            String::new()
-        } else {
-            id.to_string()
-        };
+        let (before, id) = (self.catalogue.broker_configs(), broker.unwrap_or(self.id.0));
+        let name = broker.map(|id| id.to_string()).unwrap_or_default();
         let current = before.get(&name).cloned().unwrap_or_default();
         let configs = change(&current)?;
         let sizes = configs.iter().map(|(key, value)| key.len() + value.len());

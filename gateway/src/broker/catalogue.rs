@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::sync::Arc;
 
-use coordinator::service::cluster::{BrokerConfigs, Configs, FinalizedFeatures, Levels};
+use coordinator::service::cluster::{
+    BrokerConfigs, ClusterNode, Configs, FinalizedFeatures, Levels,
+};
 use futures_util::stream::BoxStream;
 use store_adapter::ids::{LeaderEpoch, OwnerEpoch, ShardId};
 use store_adapter::runtime::BoxFuture;
@@ -78,6 +80,10 @@ pub trait Catalogue: Send + Sync + Debug + 'static {
     /// The controller epoch, and the version of the assignment.
     fn assignment_version(&self) -> (u64, u64) {
         (0, 0)
+    }
+    /// The node behind this catalogue, if it is on a volume.
+    fn node(&self) -> Option<&ClusterNode> {
+        None
     }
     /// Yields whenever topics may have changed since the last item.
     fn changes(&self) -> BoxStream<'static, ()>;

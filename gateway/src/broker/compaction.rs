@@ -36,6 +36,10 @@ impl Broker {
                 let Some(broker) = broker.upgrade() else {
                     return;
                 };
+                // A change that another broker acknowledged may keep these records.
+                if !broker.catch_up().await {
+                    continue;
+                }
                 looks = looks.saturating_add(1);
                 told = told || broker.tells_that_nothing_is_compacted();
                 let sealed = tokio::select! {
@@ -97,7 +101,8 @@ impl Broker {
         let topics = self.topics();
         let compacted = topics.iter().filter(|topic| topic.rules.compact);
         for topic in compacted.filter(|topic| topic.reclaims()) {
-            for (partition, shard) in topic.partitions.iter().zip(&topic.shards) {
+            let partitions = topic.partitions.iter().zip(&topic.shards);
+            for (partition, shard) in partitions.filter(|(p, _)| p.elsewhere().is_none()) {
                 shards
                     .entry(*shard)
                     .or_default()

@@ -4,26 +4,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::StreamExt;
-use futures_util::stream::FuturesOrdered;
 use kafka_protocol::protocol::StrBytes;
 use parking_lot::RwLock;
 use store_adapter::compression::Compression;
-use store_adapter::ids::{LogId, ShardId};
+use store_adapter::ids::{OwnerEpoch, ShardId};
 use store_adapter::runtime::BoxFuture;
-use store_adapter::store::StoreError;
 use uuid::Uuid;
 
 use super::{Broker, CatalogueTopic, NoTopic, TopicError};
 use crate::config::topic_config::{self, Applied};
 use crate::partition::validate::TopicRules;
-use crate::partition::{AppendError, Lane, Partition, Reopening};
+use crate::partition::{AppendError, Lane, Partition};
 
 /// What comes of stored configs that do not apply.
 pub(super) const KEPT: &str = "a stored topic config is invalid; retention and compaction are \
                                paused for this topic until the config is corrected";
-
-/// Partitions that are opened at a time.
-const OPENING_MAX: usize = 1024;
 
 /// A topic to be created.
 #[derive(Debug, Clone)]
@@ -82,6 +77,18 @@ impl HostedTopic {
         self.refused.is_empty() && self.defaults_apply
     }
 
+    pub(super) fn with_partitions(&self, partitions: Vec<Arc<Partition>>) -> Self {
+        Self {
+            name: self.name.clone(),
+            configs: self.configs.clone(),
+            rules: self.rules.clone(),
+            refused: self.refused.clone(),
+            shards: self.shards.clone(),
+            partitions,
+            ..*self
+        }
+    }
+
     /// Whether it is served as the catalogue has it.
     fn is(&self, topic: &CatalogueTopic) -> bool {
         self.configs == topic.configs && self.partitions.len() == topic.partitions.len()
@@ -98,7 +105,11 @@ struct Topics {
 #[derive(Debug, Default)]
 pub(super) struct Hosted {
     topics: RwLock<Topics>,
-    lanes: parking_lot::Mutex<BTreeMap<ShardId, Lane>>,
+    /// The shards that this broker has opened, or has tried to, with their epochs.
+    pub(super) held: RwLock<BTreeMap<ShardId, OwnerEpoch>>,
+    /// The version of the assignment that was last followed to the end.
+    pub(super) followed: parking_lot::Mutex<(u64, u64)>,
+    pub(super) lanes: parking_lot::Mutex<BTreeMap<ShardId, Lane>>,
     /// Topic configs that were logged as having no effect.
     pub(super) warned: parking_lot::Mutex<BTreeSet<&'static str>>,
     /// Creation, change and deletion, one at a time.
@@ -115,7 +126,11 @@ impl Hosted {
             .collect()
     }
 
-    fn insert(&self, topic: HostedTopic) {
+    pub(super) fn shards(&self) -> BTreeMap<ShardId, OwnerEpoch> {
+        self.held.read().clone()
+    }
+
+    pub(super) fn insert(&self, topic: HostedTopic) {
         let topic = Arc::new(topic);
         let mut topics = self.topics.write();
         topics.by_name.insert(topic.name.clone(), topic.clone());
@@ -234,12 +249,16 @@ impl Broker {
         Ok(())
     }
 
+    /// Stops serving a topic, and removes its records if it was deleted.
     async fn unhost(&self, id: Uuid) {
         let Some(topic) = self.hosted.remove(id) else {
             return;
         };
         for partition in &topic.partitions {
             partition.close(AppendError::NotLeader);
+        }
+        if !self.catalogue.is_deleted(id) {
+            return;
         }
         if let Err(error) = self.store.delete(id).await {
             tracing::warn!(topic = %id, %error, "failed to remove a deleted topic's records");
@@ -268,12 +287,17 @@ impl Broker {
         drop(self.env.runtime.spawn("topics", task));
     }
 
-    async fn follow_catalogue(self: &Arc<Self>) {
+    pub(super) async fn follow_catalogue(self: &Arc<Self>) {
         self.follow_features();
         let _one_at_a_time = self.hosted.changing.lock().await;
+        let version = self.catalogue.assignment_version();
+        self.release_shards().await;
         self.follow_broker_configs().await;
+        // The assignment does not move the partitions of a corrupt topic with their shards.
+        let is_shared = self.cluster_link().is_some();
         for topic in self.topics() {
-            if self.catalogue.is_deleted(topic.id) {
+            let is_corrupt = is_shared && self.catalogue.is_damaged(&topic.name);
+            if is_corrupt || self.catalogue.is_deleted(topic.id) {
                 self.unhost(topic.id).await;
             }
         }
@@ -284,6 +308,8 @@ impl Broker {
                 Some(_) => self.refresh(topic).await,
             }
         }
+        self.acquire_shards().await;
+        *self.hosted.followed.lock() = version;
     }
 
     pub(super) async fn host_catalogue(self: &Arc<Self>) {
@@ -302,7 +328,7 @@ impl Broker {
     }
 
     /// Logs whose topic was deleted before their records were.
-    async fn delete_leftovers(&self, topics: &[CatalogueTopic]) {
+    pub(super) async fn delete_leftovers(&self, topics: &[CatalogueTopic]) {
         let Ok(logs) = self.store.list().await else {
             return;
         };
@@ -359,134 +385,5 @@ impl Broker {
         self.open(&more).await;
         partitions.extend(more);
         self.serve(topic, partitions);
-    }
-
-    /// The partitions of a topic from number `from` on, with their shards.
-    fn unopened(&self, topic: &CatalogueTopic, from: usize) -> Vec<(Arc<Partition>, ShardId)> {
-        let name: Arc<str> = topic.name.as_str().into();
-        let partitions = (0_u32..).zip(&topic.partitions).skip(from);
-        partitions
-            .map(|(partition, (shard, epoch))| {
-                let id = LogId {
-                    topic: topic.id,
-                    partition,
-                };
-                let deps = self.deps(self.lane(*shard));
-                let expiration = self.config.producer_id_expiration_ms;
-                let partition = Partition::unopened(id, name.clone(), *epoch, expiration, deps);
-                (partition, *shard)
-            })
-            .collect()
-    }
-
-    /// Opens those of `partitions` that are in shards of this broker. Many at a time, so that their
-    /// fences share commits; in order, so that every start is the same.
-    async fn open(&self, partitions: &[(Arc<Partition>, ShardId)]) {
-        let shards: BTreeSet<ShardId> = self.catalogue.shards().iter().map(|(s, _)| *s).collect();
-        let (own, others): (Vec<_>, Vec<_>) = partitions
-            .iter()
-            .partition(|(_, shard)| shards.contains(shard));
-        for (partition, _) in others {
-            // Who leads a partition owns its shard.
-            partition.close(AppendError::NotLeader);
-        }
-        let mut begun = Vec::with_capacity(own.len());
-        for some in own.chunks(OPENING_MAX) {
-            let mut beginning = FuturesOrdered::new();
-            for (partition, shard) in some {
-                beginning.push_back(self.begin_opening(partition, *shard));
-            }
-            while let Some(one) = beginning.next().await {
-                begun.push(one);
-            }
-        }
-        self.replay_together(&own, &mut begun).await;
-        let mut begun = begun.into_iter();
-        for some in own.chunks(OPENING_MAX) {
-            let mut finishing = FuturesOrdered::new();
-            for ((partition, shard), begun) in some.iter().zip(begun.by_ref()) {
-                finishing.push_back(async move {
-                    let opened = match begun {
-                        Ok(begun) => partition.finish_opening(begun).await,
-                        Err(error) => Err(error),
-                    };
-                    (partition, *shard, opened)
-                });
-            }
-            while let Some((partition, shard, opened)) = finishing.next().await {
-                if let Err(error) = opened {
-                    self.not_opened(partition, shard, &error);
-                }
-            }
-        }
-    }
-
-    fn not_opened(&self, partition: &Partition, shard: ShardId, error: &StoreError) {
-        // Why a shard is closed is said once for all that is in it.
-        if self.store.check_shard(shard).is_ok() {
-            let (topic, partition) = (&**partition.topic(), partition.id().partition);
-            tracing::error!(topic, partition, %error, "failed to open partition");
-        }
-        self.repair.notify_one();
-    }
-
-    /// Replays what lies behind the snapshots in one pass, where that is less than a pass for each
-    /// partition. What is left is replayed when their opening is finished.
-    async fn replay_together(
-        &self,
-        partitions: &[&(Arc<Partition>, ShardId)],
-        begun: &mut [Result<Reopening, StoreError>],
-    ) {
-        let ids = partitions.iter().map(|(partition, _)| partition.id());
-        let mut openings: BTreeMap<LogId, &mut Reopening> = ids
-            .zip(begun)
-            .filter_map(|(log, begun)| Some((log, begun.as_mut().ok()?)))
-            .collect();
-        let behind = openings
-            .iter()
-            .filter_map(|(log, opening)| Some((*log, opening.next()?)));
-        let behind: Vec<_> = behind.collect();
-        let Some(mut batches) = self.store.read_through(&behind) else {
-            return;
-        };
-        while let Some(some) = batches.recv().await {
-            for (log, batch) in some {
-                let opening = openings.get_mut(&log);
-                let outcome = opening.map(|opening| opening.replay(log, &batch));
-                if outcome.is_some_and(|outcome| outcome.is_err()) {
-                    // It goes on by itself from there, and says why it can't.
-                    openings.remove(&log);
-                }
-            }
-        }
-    }
-
-    /// Opens a partition, with its log if there is none yet.
-    pub(super) async fn open_partition(
-        &self,
-        partition: &Partition,
-        shard: ShardId,
-    ) -> Result<(), StoreError> {
-        let begun = self.begin_opening(partition, shard).await?;
-        partition.finish_opening(begun).await
-    }
-
-    async fn begin_opening(
-        &self,
-        partition: &Partition,
-        shard: ShardId,
-    ) -> Result<Reopening, StoreError> {
-        let created = self.store.create(partition.id(), partition.topic(), shard);
-        if let Err(error) = created.await {
-            partition.not_opened(&error);
-            return Err(error);
-        }
-        partition.begin_opening().await
-    }
-
-    fn lane(&self, shard: ShardId) -> Lane {
-        let mut lanes = self.hosted.lanes.lock();
-        let new = || Lane::start(&self.env, &format!("lane-{}", shard.0)).0;
-        lanes.entry(shard).or_insert_with(new).clone()
     }
 }

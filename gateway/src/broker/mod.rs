@@ -8,8 +8,11 @@ mod compaction;
 mod error;
 pub mod fetch_session;
 mod hosted;
+pub(crate) mod link;
 mod measure;
 mod node;
+mod opening;
+mod ownership;
 mod peers;
 mod placement;
 mod repair;
@@ -17,16 +20,18 @@ mod retention;
 mod stopping;
 pub mod txns;
 
+use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 
+use coordinator::service::cluster::ClusterNode;
 use coordinator::service::fences::Fences;
 use coordinator::service::groups::{Groups, Offsets};
 use coordinator::service::producer_ids::ProducerIds;
 use coordinator::service::txns::Txns;
 use kafka_protocol::protocol::StrBytes;
 use parking_lot::{Mutex, RwLock};
-use store_adapter::ids::BrokerId;
+use store_adapter::ids::{BrokerId, OwnerEpoch, ShardId};
 use store_adapter::runtime::{BoxFuture, Env};
 use store_adapter::store::LogStore;
 use store_adapter::volume::{SpaceWatch, Volume};
@@ -37,12 +42,17 @@ pub use catalogue::{Catalogue, CatalogueTopic};
 pub use compaction::CleanerConfig;
 pub use error::NoTopic;
 pub use hosted::{HostedTopic, NewTopic};
+pub use link::{PeerError, PeerTransport};
 pub use node::{NodeCatalogue, NodeSnapshots};
+pub(crate) use ownership::Confirmed;
 pub use peers::{Coordinators, NoPeers, Peers};
+pub(crate) use placement::Routing;
 pub use repair::{Condition, report_opened};
 
 use self::alter::TopicDefaults;
 use self::hosted::Hosted;
+use self::link::Link;
+use self::txns::hints::Wakes;
 use crate::broker::fetch_session::FetchSessions;
 pub use crate::config::BrokerConfig;
 use crate::metrics::{Compactions, ProduceClassified, StoreRefusals};
@@ -98,6 +108,9 @@ pub struct BrokerParts {
     pub space: Option<SpaceWatch>,
 }
 
+/// Responds to the admin API's queries from other brokers.
+type AdminQueries = dyn Fn(String) -> BoxFuture<'static, String> + Send + Sync;
+
 /// What [`Broker::wide_polls`] has.
 const WIDE_POLLS_KIB: usize = 64 << 10;
 
@@ -134,12 +147,27 @@ pub struct Broker {
     repair: Arc<Notify>,
     /// Bounds what is unpacked at a time.
     unpacking: Arc<Semaphore>,
+    /// `None` if this broker cannot share its volume.
+    link: Option<Link>,
+    wakes: Wakes,
+    admin: OnceLock<Weak<AdminQueries>>,
 }
 
 impl Broker {
     /// Opens every partition of the catalogue and starts the background work. Damaged partitions
     /// are reported and answered with an error; the others serve.
     pub async fn start(parts: BrokerParts) -> Arc<Self> {
+        let open = parts.catalogue.shards().into_iter().collect();
+        Self::start_linked(parts, open, None).await
+    }
+
+    /// The same for a member of a cluster, whose assignment may have changed since the shards in
+    /// `open` were opened.
+    pub(crate) async fn start_linked(
+        parts: BrokerParts,
+        open: BTreeMap<ShardId, OwnerEpoch>,
+        link: Option<Link>,
+    ) -> Arc<Self> {
         let listeners = parts
             .listeners
             .into_iter()
@@ -182,7 +210,11 @@ impl Broker {
             compactions: Arc::default(),
             repair: Arc::default(),
             unpacking: Arc::new(Semaphore::new(cores.clamp(UNPACKING_MAX, 16))),
+            link,
+            wakes: Wakes::default(),
+            admin: OnceLock::new(),
         });
+        *broker.hosted.held.write() = open;
         broker.host_catalogue().await;
         broker.start_following();
         broker.start_expiry();
@@ -202,6 +234,18 @@ impl Broker {
     /// Writes snapshots of what changed, and closes the store. Requests must be drained.
     pub async fn relinquish(&self) {
         self.begin_stop();
+        if self.cluster_link().is_some() {
+            // A takeover that is under way must not open a shard after the store is closed.
+            drop(self.hosted.changing.lock().await);
+        }
+        self.write_snapshots().await;
+        if let Err(error) = self.store.close().await {
+            tracing::error!(%error, "failed to close the store cleanly");
+        }
+    }
+
+    /// Writes snapshots of the partitions that changed, for a bounded time.
+    pub(crate) async fn write_snapshots(&self) {
         let changed = self.hosted.partitions().into_iter();
         let changed = changed.map(|partition| (partition.unsaved(), partition));
         let changed = changed.filter(|(bytes, _)| *bytes > 0).collect();
@@ -213,8 +257,32 @@ impl Broker {
                         startup will replay the remaining partitions from their previous snapshots";
             tracing::warn!(partitions = left, "{what}");
         }
-        if let Err(error) = self.store.close().await {
-            tracing::error!(%error, "failed to close the store cleanly");
+    }
+
+    /// Its place in the cluster, if its topics are on a volume.
+    pub(crate) fn node(&self) -> Option<&ClusterNode> {
+        self.catalogue.node()
+    }
+
+    /// The link to the other brokers, once the volume is shared.
+    pub(crate) fn cluster_link(&self) -> Option<&Link> {
+        self.link.as_ref().filter(|link| link.node().is_shared())
+    }
+
+    pub(crate) fn wakes(&self) -> &Wakes {
+        &self.wakes
+    }
+
+    /// Sets what answers the admin API's queries from other brokers, for as long as it lives.
+    pub(crate) fn set_admin(&self, admin: Weak<AdminQueries>) {
+        self.admin.get_or_init(|| admin);
+    }
+
+    /// Empty if this broker has no admin API.
+    pub(crate) async fn serve_admin(&self, query: String) -> String {
+        match self.admin.get().and_then(Weak::upgrade) {
+            Some(admin) => admin(query).await,
+            None => String::new(),
         }
     }
 

@@ -53,7 +53,7 @@ impl NodeCatalogue {
                 topic: topic.id,
                 partition,
             };
-            // A lone broker leads everything; 0 is the epoch of a partition not assigned yet.
+            // A partition that another broker leads gets its epoch when it is taken over.
             (*shard, self.0.leads(log).unwrap_or(LeaderEpoch(0)))
         });
         CatalogueTopic {
@@ -135,6 +135,10 @@ impl Catalogue for NodeCatalogue {
 
     fn delete(&self, id: Uuid) -> BoxFuture<'_, Result<(), TopicError>> {
         Box::pin(async move { Ok(self.0.delete_topic(id).await?) })
+    }
+
+    fn node(&self) -> Option<&ClusterNode> {
+        Some(&self.0)
     }
 
     fn assignment_version(&self) -> (u64, u64) {
@@ -234,6 +238,8 @@ impl SnapshotFiles for NodeSnapshots {
         Box::pin(async move {
             let content = match self.0.read_partition(log).await {
                 Ok(content) => content,
+                // It has moved on, or this broker is stopping.
+                Err(NodeError::NotLeader | NodeError::Stopped) => return None,
                 Err(error) => {
                     tracing::warn!(
                         %log, %error,

@@ -1,56 +1,186 @@
-//! Where partitions are said to lie: on this broker, and for clients that insist on several
-//! replicas on brokers that do not exist (`virtual.replicas`).
+//! What clients are told about brokers, leaders and replicas.
+//!
+//! A partition has one copy, on the shared volume. Its reported replicas are the leader and up to
+//! two other live brokers, padded with unused ids for clients that insist on more
+//! (`virtual.replicas`).
 
+use std::sync::Arc;
+
+use coordinator::service::cluster::{ClusterNode, ClusterView};
+use coordinator::volume::format::{BrokerEntry, Health};
 use kafka_protocol::messages::BrokerId;
+use kafka_protocol::protocol::StrBytes;
 
 use super::Broker;
 use crate::partition::Partition;
 
+/// Live brokers among a partition's reported replicas.
+const LIVE_REPLICAS_MAX: usize = 3;
+
+/// The cluster at one moment.
+#[derive(Debug)]
+pub(crate) struct Routing<'a> {
+    broker: &'a Broker,
+    view: Option<Arc<ClusterView>>,
+    /// In order, and never empty.
+    live: Vec<BrokerId>,
+}
+
 impl Broker {
-    /// Numbers of the brokers that a partition's replicas are said to be on: this one first, then
-    /// the virtual ones, which Metadata does not list and nobody can connect to.
-    pub(crate) fn replicas(&self) -> Vec<BrokerId> {
-        let this = self.id().0;
-        (0..i32::from(self.config().virtual_replicas.max(1)))
-            .map(|further| BrokerId(this.saturating_add(further)))
-            .collect()
-    }
-
-    /// Who is said to lead a partition, and under which epoch, as Metadata says it.
-    pub(crate) fn said_leader(&self, partition: &Partition) -> (BrokerId, i32) {
-        let epoch = i32::try_from(partition.epoch().0).unwrap_or(i32::MAX);
-        (BrokerId(self.id().0), epoch)
-    }
-
-    /// Whether a partition can be placed on these brokers: on this one, and on virtual ones, each
-    /// named once. What is reported does not depend on it.
-    pub(crate) fn can_place(&self, asked: &[BrokerId]) -> bool {
-        let known = self.replicas();
-        // A longer list names one twice, or one that is not there. It may be as long as a client
-        // likes, and each is compared with all others below.
-        if asked.len() > known.len() {
-            return false;
+    pub(crate) fn routing(&self) -> Routing<'_> {
+        let view = self.node().map(ClusterNode::view);
+        let entries = view.iter().flat_map(|view| &view.assignment.brokers);
+        let live = entries.filter(|entry| entry.health != Health::Dead);
+        let mut live: Vec<_> = live.map(|entry| BrokerId(entry.id.0)).collect();
+        if live.is_empty() {
+            live.push(BrokerId(self.id().0));
         }
-        let distinct = asked
-            .iter()
-            .enumerate()
-            .all(|(index, id)| !asked.iter().take(index).any(|earlier| earlier == id));
-        let here = asked.iter().any(|id| id.0 == self.id().0);
-        here && distinct && asked.iter().all(|id| known.contains(id))
+        Routing {
+            broker: self,
+            view,
+            live,
+        }
+    }
+}
+
+impl Routing<'_> {
+    fn own(&self) -> BrokerId {
+        BrokerId(self.broker.id().0)
     }
 
-    /// Why a placement that [`can_place`](Self::can_place) refuses is refused.
+    fn entry(&self, id: BrokerId) -> Option<&BrokerEntry> {
+        let brokers = &self.view.as_ref()?.assignment.brokers;
+        brokers.iter().find(|entry| entry.id.0 == id.0)
+    }
+
+    /// Whether the cluster has or had a broker with this id.
+    pub(crate) fn knows(&self, id: BrokerId) -> bool {
+        id == self.own() || self.entry(id).is_some()
+    }
+
+    /// A broker's address on the listener that has the same name as this one's `listener`th.
+    pub(crate) fn address(&self, id: BrokerId, listener: usize) -> Option<(StrBytes, i32)> {
+        if id == self.own() {
+            return Some(self.broker.address(listener));
+        }
+        let name = &self.entry(self.own())?.listeners.get(listener)?.name;
+        let theirs = self.entry(id)?.listeners.iter().find(|l| l.name == *name)?;
+        Some((
+            StrBytes::from_string(theirs.host.clone()),
+            theirs.port.into(),
+        ))
+    }
+
+    /// The live brokers with their addresses.
+    pub(crate) fn brokers(&self, listener: usize) -> Vec<(BrokerId, StrBytes, i32)> {
+        let located = self.live.iter().filter_map(|id| {
+            let (host, port) = self.address(*id, listener)?;
+            Some((*id, host, port))
+        });
+        located.collect()
+    }
+
+    pub(crate) fn controller(&self) -> BrokerId {
+        let view = self.view.as_ref();
+        view.map_or(self.own(), |view| BrokerId(view.assignment.controller.0))
+    }
+
+    /// The broker that clients should send topic and config changes to. Any live one will do.
+    pub(crate) fn admin_target(&self) -> BrokerId {
+        let preferred = [self.controller(), self.own(), self.live[0]];
+        let live = preferred.into_iter().find(|id| self.live.contains(id));
+        live.unwrap_or(self.own())
+    }
+
+    /// The leader of a partition, and its epoch.
+    pub(crate) fn leader(&self, partition: &Partition) -> (BrokerId, i32) {
+        let owner = self.view.as_ref().and_then(|v| v.leader(partition.id()));
+        let (id, epoch) = owner.map_or((self.own(), partition.epoch().0), |owner| {
+            (BrokerId(owner.broker.0), owner.epoch)
+        });
+        (id, i32::try_from(epoch).unwrap_or(i32::MAX))
+    }
+
+    pub(crate) fn group_coordinator(&self, group: &str) -> Option<BrokerId> {
+        self.owner(|view| Some(view.assignment.group_slot(group)?.1.broker.0))
+    }
+
+    pub(crate) fn txn_coordinator(&self, id: &str) -> Option<BrokerId> {
+        self.owner(|view| Some(view.assignment.txn_slot(id)?.1.broker.0))
+    }
+
+    fn owner(&self, of: impl FnOnce(&ClusterView) -> Option<i32>) -> Option<BrokerId> {
+        let Some(view) = &self.view else {
+            return Some(self.own());
+        };
+        of(view).map(BrokerId).filter(|id| self.live.contains(id))
+    }
+
+    pub(crate) fn replication_factor(&self) -> usize {
+        let wanted = usize::from(self.broker.config().virtual_replicas);
+        wanted.max(self.live.len().min(LIVE_REPLICAS_MAX))
+    }
+
+    /// The replicas of a partition that `leader` leads. Metadata does not list the virtual ones.
+    pub(crate) fn replicas(&self, leader: BrokerId) -> Vec<BrokerId> {
+        let (lower, higher) = self
+            .live
+            .split_at(self.live.partition_point(|id| *id < leader));
+        let others = higher
+            .iter()
+            .chain(lower)
+            .copied()
+            .filter(|id| *id != leader);
+        let real = [leader].into_iter().chain(others).take(LIVE_REPLICAS_MAX);
+        let all = real.chain(self.unused_ids());
+        all.take(self.replication_factor()).collect()
+    }
+
+    fn unused_ids(&self) -> impl Iterator<Item = BrokerId> {
+        let ids = (self.live[0].0..i32::MAX).map(BrokerId);
+        ids.filter(|id| !self.knows(*id))
+    }
+
+    /// Whether a client may ask for these replicas: distinct brokers, live or virtual, with at
+    /// least one live one. Where the partition is placed does not depend on it.
+    pub(crate) fn can_place(&self, asked: &[BrokerId]) -> bool {
+        let known: Vec<_> = self
+            .live
+            .iter()
+            .copied()
+            .chain(self.virtual_ids())
+            .collect();
+        // Bounds the comparisons below: the list may be as long as a client likes.
+        asked.len() <= known.len()
+            && asked.iter().any(|id| self.live.contains(id))
+            && (0..)
+                .zip(asked)
+                .all(|(n, id)| known.contains(id) && !asked[..n].contains(id))
+    }
+
+    fn virtual_ids(&self) -> impl Iterator<Item = BrokerId> {
+        let real = self.live.len().min(LIVE_REPLICAS_MAX);
+        self.unused_ids().take(self.replication_factor() - real)
+    }
+
+    /// Why a placement that [`can_place`](Self::can_place) rejects is rejected.
     pub(crate) fn placement_refusal(&self) -> String {
-        let here = self.id().0;
-        match self.replicas().as_slice() {
-            [] | [_] => {
-                format!("Each partition must have exactly one replica, on broker {here}.")
+        match (&self.live[..], self.virtual_ids().last()) {
+            ([only], None) => {
+                format!(
+                    "Each partition must have exactly one replica, on broker {}.",
+                    only.0
+                )
             }
-            [.., last] => format!(
-                "Each partition must have a replica on broker {here}. Any other replicas must be \
-                 on distinct virtual brokers with ids up to {}.",
-                last.0
+            ([only], Some(last)) => format!(
+                "Each partition must have a replica on broker {}. Any other replicas must be on \
+                 distinct virtual brokers with ids up to {}.",
+                only.0, last.0
             ),
+            (live, _) => {
+                let ids: Vec<i32> = live.iter().map(|id| id.0).collect();
+                format!("The replicas of a partition must be distinct live brokers from {ids:?}.")
+            }
         }
     }
 }

@@ -80,14 +80,15 @@ impl Broker {
     /// What of it serves; without I/O.
     pub fn condition(&self) -> Condition {
         let mut condition = Condition::default();
-        for (shard, _) in self.catalogue.shards() {
+        for shard in self.hosted.shards().into_keys() {
             condition.shards += 1;
             if let Err(error) = self.store.check_shard(shard) {
                 condition.closed.push(format!("shard {}: {error}", shard.0));
             }
         }
         condition.refused = self.refused_configs();
-        for partition in self.hosted.partitions() {
+        let partitions = self.hosted.partitions().into_iter();
+        for partition in partitions.filter(|partition| partition.elsewhere().is_none()) {
             condition.partitions += 1;
             let number = partition.id().partition;
             let missing = partition.missing();
@@ -168,7 +169,7 @@ impl Broker {
 
     async fn repair_shards(&self, told: &mut BTreeMap<ShardId, Told>) -> Result<(), StoreError> {
         let mut outcome = Ok(());
-        for (shard, owner) in self.catalogue.shards() {
+        for (shard, owner) in self.hosted.shards() {
             let Err(error) = self.store.check_shard(shard) else {
                 continue;
             };

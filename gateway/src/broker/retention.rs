@@ -27,6 +27,10 @@ impl Broker {
                 let Some(broker) = broker.upgrade() else {
                     return;
                 };
+                // A change that another broker acknowledged may keep these records.
+                if !broker.catch_up().await {
+                    continue;
+                }
                 for topic in broker.topics() {
                     broker.retain(&topic).await;
                 }
@@ -36,7 +40,7 @@ impl Broker {
     }
 
     async fn retain(&self, topic: &HostedTopic) {
-        for partition in &topic.partitions {
+        for partition in topic.partitions.iter().filter(|p| p.elsewhere().is_none()) {
             if self.stopping.is_cancelled() {
                 return;
             }

@@ -60,7 +60,6 @@ pub(super) const FAMILIES: &[(&str, &str)] = &[
     ("replica.", NO_REPLICATION),
     ("replication.quota.", NO_REPLICATION),
     ("leader.", NO_REPLICATION),
-    ("auto.leader.", NO_REPLICATION),
     ("follower.", NO_REPLICATION),
     ("num.network.", NO_THREADS),
     ("num.io.", NO_THREADS),

@@ -2,6 +2,7 @@
 //!
 //! Kafka's keys keep Kafka's names, and its defaults unless the row says otherwise.
 
+mod cluster;
 mod compaction;
 mod compression;
 mod groups;
@@ -121,6 +122,7 @@ pub fn all() -> impl Iterator<Item = &'static Key> {
         compaction::KEYS,
         groups::KEYS,
         txns::KEYS,
+        cluster::KEYS,
         unused::KEYS,
     ];
     tables.into_iter().flatten()

@@ -187,6 +187,11 @@ fn endpoint(item: &str) -> Option<(String, Endpoint)> {
     if name.is_empty() || !name.chars().all(is_name) {
         return None;
     }
+    Some((name.to_ascii_uppercase(), host_port(address)?))
+}
+
+/// Parses `HOST:PORT`.
+pub(super) fn host_port(address: &str) -> Option<Endpoint> {
     let (host, port) = address.rsplit_once(':')?;
     let bracketed = host
         .strip_prefix('[')
@@ -196,11 +201,10 @@ fn endpoint(item: &str) -> Option<(String, Endpoint)> {
     if !host.chars().all(is_host) || (bracketed.is_none() && host.contains(':')) {
         return None;
     }
-    let endpoint = Endpoint {
+    Some(Endpoint {
         host: host.to_owned(),
         port: port.parse().ok()?,
-    };
-    Some((name.to_ascii_uppercase(), endpoint))
+    })
 }
 
 fn check_ports(settings: &Settings, bound: &[(String, Endpoint)]) -> Result<(), ConfigError> {

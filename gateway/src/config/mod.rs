@@ -5,6 +5,7 @@
 //! [`keys`] is the one table of keys. A wrong value is an error that says which key, where it came
 //! from and what is allowed; a known key without effect, and an unknown one, are warnings.
 
+mod cluster;
 mod compaction;
 pub mod docs;
 mod ignored;
@@ -33,6 +34,7 @@ use store_adapter::ids::BrokerId;
 use store_adapter::journal::FlushPolicy;
 use store_adapter::volume::Reserve;
 
+pub(crate) use self::cluster::ClusterConfig;
 pub use self::listeners::{Endpoint, ListenerConfig};
 pub use self::rules::{CompactionRules, RetentionRules, TimestampType, TopicRules, WHOLE};
 pub use self::services::{BrokerConfig, CleanerConfig, Limits, StoreKind};
@@ -109,6 +111,7 @@ impl Config {
         if cluster_id.len() > 255 || cluster_id.contains(char::is_control) {
             return Err(settings.refuse("cluster.id", "at most 255 printable characters"));
         }
+        ClusterConfig::new(settings)?;
         let (store, data_dir) = store(settings)?;
         let admin_token = admin_token(settings)?;
         let broker = broker(settings, log_dir(&store, &data_dir))?;
@@ -375,7 +378,7 @@ fn admin(settings: &Settings, has_token: bool) -> Result<SocketAddr, ConfigError
 }
 
 /// This host's name, as the kernel knows it.
-fn hostname() -> Option<String> {
+pub(crate) fn hostname() -> Option<String> {
     let name = rustix::system::uname();
     let name = name.nodename().to_str().ok()?;
     (!name.is_empty() && name != "(none)").then(|| name.to_owned())

@@ -1,8 +1,8 @@
 //! AlterPartitionReassignments (key 45), versions 0 and 1.
 //!
-//! A partition's replica is this broker, and virtual ones beside it: asking for that is granted and
-//! changes nothing, asking for anything else is refused with 39. Nothing is under way that could be
-//! cancelled (85).
+//! A single partition cannot be moved. Replicas that include its leader are granted and change
+//! nothing, and anything else is rejected with 39. Nothing is under way that could be canceled
+//! (85).
 
 use std::sync::Arc;
 
@@ -52,20 +52,25 @@ fn one(
 ) -> Result<(), (ResponseError, String)> {
     let found = broker
         .topic_by_name(topic)
-        .and_then(|topic| topic.partition(asked.partition_index));
-    if found.is_none() {
+        .and_then(|topic| topic.any_partition(asked.partition_index).cloned());
+    let Some(partition) = found else {
         let why = "The topic or partition does not exist.".to_owned();
         return Err((ResponseError::UnknownTopicOrPartition, why));
-    }
+    };
+    let (leader, _) = broker.routing().leader(&partition);
     match asked.replicas.as_deref() {
         None => {
             let why = "No partition reassignment is in progress.".to_owned();
             Err((ResponseError::NoReassignmentInProgress, why))
         }
-        Some(ids) if broker.can_place(ids) => Ok(()),
+        Some(ids) if broker.routing().can_place(ids) && ids.contains(&leader) => Ok(()),
+        Some(ids) if broker.routing().can_place(ids) => {
+            let why = "Partitions move only with their shard, and cannot be reassigned.";
+            Err((ResponseError::InvalidReplicaAssignment, why.to_owned()))
+        }
         Some(_) => Err((
             ResponseError::InvalidReplicaAssignment,
-            broker.placement_refusal(),
+            broker.routing().placement_refusal(),
         )),
     }
 }

@@ -97,9 +97,9 @@ fn check_assignments(
     }
     let known = assignments
         .iter()
-        .all(|one| broker.can_place(&one.broker_ids));
+        .all(|one| broker.routing().can_place(&one.broker_ids));
     if known {
         return Ok(());
     }
-    refuse(broker.placement_refusal())
+    refuse(broker.routing().placement_refusal())
 }

@@ -104,7 +104,8 @@ async fn create(
     let mut result = CreatableTopicResult::default();
     result.topic_id = created.unwrap_or_default();
     result.num_partitions = i32::try_from(partitions).unwrap_or(i32::MAX);
-    result.replication_factor = i16::try_from(broker.replicas().len()).unwrap_or(i16::MAX);
+    result.replication_factor =
+        i16::try_from(broker.routing().replication_factor()).unwrap_or(i16::MAX);
     // The crate's default is an empty message; Kafka sends none.
     result.error_message = None;
     result.configs = Some(described.into_iter().map(config).collect());
@@ -176,11 +177,11 @@ fn partitions(broker: &Broker, asked: &CreatableTopic) -> Result<u32, Refusal> {
     let known = asked
         .assignments
         .iter()
-        .all(|a| broker.can_place(&a.broker_ids));
+        .all(|a| broker.routing().can_place(&a.broker_ids));
     if !known {
         return Err(Refusal::new(
             ResponseError::InvalidReplicaAssignment,
-            broker.placement_refusal(),
+            broker.routing().placement_refusal(),
         ));
     }
     Ok(u32::try_from(indices.len()).unwrap_or(u32::MAX))

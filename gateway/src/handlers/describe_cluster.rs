@@ -1,11 +1,11 @@
-//! DescribeCluster (key 60), versions 0 to 2. v1 endpoint types; v2 fenced brokers, of which a
-//! lone broker has none.
+//! DescribeCluster (key 60), versions 0 to 2. v1 endpoint types; v2 fenced brokers, which are
+//! never listed.
 
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
-use kafka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeClusterResponse};
+use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use kafka_protocol::protocol::StrBytes;
 
 use super::shared::operations;
@@ -56,16 +56,15 @@ fn describe(
     request: &DescribeClusterRequest,
     response: &mut DescribeClusterResponse,
 ) {
-    let (host, port) = broker.address(context.connection.listener);
-    let mut this = DescribeClusterBroker::default();
-    this.broker_id = BrokerId(broker.id().0);
-    this.host = host;
-    this.port = port;
-    this.rack = None;
-    response.brokers.push(this);
+    let routing = broker.routing();
+    let brokers = routing.brokers(context.connection.listener).into_iter();
+    response.brokers.extend(brokers.map(|(id, host, port)| {
+        let listed = DescribeClusterBroker::default().with_broker_id(id);
+        listed.with_host(host).with_port(port).with_rack(None)
+    }));
     response.endpoint_type = BROKERS;
     response.cluster_id = broker.cluster_id();
-    response.controller_id = BrokerId(broker.id().0);
+    response.controller_id = routing.admin_target();
     if request.include_cluster_authorized_operations {
         response.cluster_authorized_operations = operations::CLUSTER;
     }

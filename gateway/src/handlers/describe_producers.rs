@@ -1,12 +1,15 @@
 //! DescribeProducers (key 61), version 0: what a partition knows of the producers that wrote to it.
 //!
+//! Kafka's tools ask any replica, so a broker gets what it does not lead from the leader.
+//!
 //! Difference from Kafka: a partition that is named twice is answered once.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coordinator::machine::producer::ProducerEntry;
 use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,
 };
@@ -15,8 +18,10 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use super::bounded;
+use super::{bounded, in_turn, text};
 use crate::broker::Broker;
+use crate::broker::link::Link;
+use crate::broker::link::message::{Producer, Request, Response};
 use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
@@ -33,25 +38,80 @@ pub(crate) fn handle(
             .partition_indexes
             .retain(|index| seen.insert((name.clone(), *index)));
     }
-    bounded(broker, context, move |broker| {
-        let topics = topics.iter().map(|asked| {
-            let partitions = asked.partition_indexes.iter();
-            let partitions = partitions.map(|index| partition(broker, &asked.name, *index));
-            TopicResponse::default()
-                .with_name(asked.name.clone())
-                .with_partitions(partitions.collect())
+    let Some(link) = broker.cluster_link().cloned() else {
+        return bounded(broker, context, move |broker| {
+            response(broker, &topics, &Remote::new())
         });
-        let response = DescribeProducersResponse::default().with_topics(topics.collect());
-        ApiResponse::DescribeProducers(Box::new(response.into()))
-    })
+    };
+    let (broker, version) = (broker.clone(), context.version);
+    Staged::Later(Box::pin(async move {
+        let remote = ask_leaders(&broker, &link, &topics).await;
+        in_turn(&broker, version, |broker| {
+            response(broker, &topics, &remote)
+        })
+        .await
+    }))
 }
 
-fn partition(broker: &Broker, topic: &TopicName, index: i32) -> PartitionResponse {
+/// The producers of partitions that other brokers lead.
+type Remote = BTreeMap<(String, i32), Vec<Producer>>;
+
+async fn ask_leaders(broker: &Broker, link: &Link, topics: &[TopicRequest]) -> Remote {
+    let (assignment, mut foreign) = (link.node().view().assignment.clone(), Vec::new());
+    for topic in topics {
+        let leader = |index: i32| assignment.leader(&topic.name, index.try_into().ok()?);
+        let indexes = topic.partition_indexes.iter().copied();
+        let indexes = indexes.filter(|n| leader(*n).is_some_and(|it| it.broker != broker.id()));
+        foreign.extend(indexes.map(|index| (topic.name.to_string(), index)));
+    }
+    let mut remote = Remote::new();
+    if !foreign.is_empty() {
+        for (_, response) in link.call_all(&Request::Producers(foreign.clone())).await {
+            if let Ok(Response::Producers(found)) = response {
+                let found = foreign.iter().cloned().zip(found);
+                remote.extend(found.filter_map(|(place, found)| Some((place, found?))));
+            }
+        }
+    }
+    remote
+}
+
+/// Responds to another broker's [`ask_leaders`].
+pub(super) fn serve(broker: &Broker, partitions: &[(String, i32)]) -> Response {
+    let led = |(topic, index): &(String, i32)| producers(broker, &text(topic).into(), *index).ok();
+    Response::Producers(partitions.iter().map(led).collect())
+}
+
+fn response(broker: &Broker, topics: &[TopicRequest], remote: &Remote) -> ApiResponse {
+    let topics = topics.iter().map(|asked| {
+        let partitions = asked.partition_indexes.iter().map(|&index| {
+            let remote = || remote.get(&(asked.name.to_string(), index)).cloned();
+            let found = producers(broker, &asked.name, index);
+            partition(index, found.or_else(|error| remote().ok_or(error)))
+        });
+        TopicResponse::default()
+            .with_name(asked.name.clone())
+            .with_partitions(partitions.collect())
+    });
+    let response = DescribeProducersResponse::default().with_topics(topics.collect());
+    ApiResponse::DescribeProducers(Box::new(response.into()))
+}
+
+fn partition(index: i32, producers: Result<Vec<Producer>, ResponseError>) -> PartitionResponse {
     let mut result = PartitionResponse::default();
     result.partition_index = index;
     result.error_message = None;
-    match producers(broker, topic, index) {
-        Ok(producers) => result.active_producers = producers,
+    let state = |producer: Producer| {
+        ProducerState::default()
+            .with_producer_id(ProducerId(producer.id))
+            .with_producer_epoch(producer.epoch.into())
+            .with_last_sequence(producer.last_sequence)
+            .with_last_timestamp(producer.last_timestamp)
+            .with_coordinator_epoch(producer.coordinator_epoch)
+            .with_current_txn_start_offset(producer.txn_first_offset.unwrap_or(-1))
+    };
+    match producers {
+        Ok(producers) => result.active_producers = producers.into_iter().map(state).collect(),
         Err(code) => {
             result.error_code = code.code();
             let why = "The partition is not available on this broker.";
@@ -65,7 +125,7 @@ fn producers(
     broker: &Broker,
     topic: &TopicName,
     index: i32,
-) -> Result<Vec<ProducerState>, ResponseError> {
+) -> Result<Vec<Producer>, ResponseError> {
     if !broker.valid_topic_name(topic) {
         return Err(ResponseError::InvalidTopicException);
     }
@@ -74,15 +134,13 @@ fn producers(
         .partition(index)
         .ok_or(ResponseError::UnknownTopicOrPartition)?
         .map_err(|error| error_code::unavailable_partition(&error))?;
-    let show = |(id, entry): (store_adapter::ids::ProducerId, &ProducerEntry)| {
-        let mut state = ProducerState::default();
-        state.producer_id = ProducerId(id.0);
-        state.producer_epoch = i32::from(entry.epoch.0);
-        state.last_sequence = entry.window.last_seq().map_or(-1, |sequence| sequence.0);
-        state.last_timestamp = entry.last_timestamp;
-        state.coordinator_epoch = entry.coordinator_epoch;
-        state.current_txn_start_offset = entry.current_txn_first_offset.unwrap_or(-1);
-        state
+    let show = |(id, entry): (store_adapter::ids::ProducerId, &ProducerEntry)| Producer {
+        id: id.0,
+        epoch: entry.epoch.0,
+        last_sequence: entry.window.last_seq().map_or(-1, |sequence| sequence.0),
+        last_timestamp: entry.last_timestamp,
+        coordinator_epoch: entry.coordinator_epoch,
+        txn_first_offset: entry.current_txn_first_offset,
     };
     let (_, shown) = partition.look(|producers| producers.producers().map(show).collect());
     Ok(shown)

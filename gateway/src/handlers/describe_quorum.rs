@@ -5,7 +5,7 @@
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_quorum_response::{PartitionData, ReplicaState, TopicData};
-use kafka_protocol::messages::{BrokerId, DescribeQuorumRequest, DescribeQuorumResponse};
+use kafka_protocol::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 
 use crate::broker::Broker;
 use crate::protocol::api::{ApiResponse, Staged};
@@ -36,7 +36,7 @@ pub(crate) fn handle(broker: &Broker, request: DescribeQuorumRequest) -> Staged<
 fn quorum(broker: &Broker) -> PartitionData {
     let (epoch, version) = broker.assignment_version();
     let version = i64::try_from(version).unwrap_or(i64::MAX);
-    let (id, now_ms) = (BrokerId(broker.id().0), broker.env().clock.wall_ms());
+    let (id, now_ms) = (broker.routing().controller(), broker.env().clock.wall_ms());
     let voter = ReplicaState::default()
         .with_replica_id(id)
         .with_log_end_offset(version)

@@ -173,25 +173,25 @@ fn describe(
     topic.name = Some(TopicName(hosted.name.clone()));
     topic.topic_id = hosted.id;
     topic.topic_authorized_operations = operations::TOPIC;
-    let replicas = broker.replicas();
+    let routing = broker.routing();
     let slots = (0_i32..).zip(&hosted.partitions).skip(from).take(limit);
     for (index, slot) in slots {
         let mut partition = DescribeTopicPartitionsResponsePartition::default();
         partition.partition_index = index;
+        let leader = routing.leader(slot);
+        let replicas = routing.replicas(leader.0);
         partition.replica_nodes.clone_from(&replicas);
         partition.isr_nodes.clone_from(&replicas);
         // No replica can be behind, so none is waited for.
         partition.eligible_leader_replicas = Some(Vec::new());
         partition.last_known_elr = Some(Vec::new());
         match slot.unavailable() {
-            None => {
-                (partition.leader_id, partition.leader_epoch) = broker.said_leader(slot);
-            }
+            None => (partition.leader_id, partition.leader_epoch) = leader,
             Some(error) => {
                 partition.error_code = error_code::unavailable_partition(&error).code();
                 partition.leader_id = BrokerId(-1);
                 partition.isr_nodes = Vec::new();
-                partition.offline_replicas.clone_from(&replicas);
+                partition.offline_replicas = replicas;
             }
         }
         topic.partitions.push(partition);

@@ -23,9 +23,9 @@ use uuid::Uuid;
 use self::poll::{beside_records, poll};
 use super::text;
 use crate::broker::fetch_session::{Answered, FetchKey, FetchWish, SessionError, SessionRequest};
-use crate::broker::{Broker, HostedTopic};
+use crate::broker::{Broker, Confirmed, HostedTopic};
 use crate::handlers::error_code;
-use crate::partition::{Isolation, Partition};
+use crate::partition::{Isolation, Partition, ReadError};
 use crate::protocol::answer_budget::AnswerRoom;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 use crate::protocol::wire::fetch::{FetchPartitionReply, FetchReply, FetchTopicReply};
@@ -96,7 +96,8 @@ pub(crate) fn handle(
             .map(|wish| Target::new(&broker, wish, by_id))
             .collect();
         let wanted = (!is_parked).then_some(&held);
-        let look = poll(&broker, &mut targets, limits, wanted).await;
+        let mut look = poll(&broker, &mut targets, limits, wanted).await;
+        confirm_resets(&broker, &targets, &mut look.replies).await;
         let is_wide = targets.len() > FEW;
         let mut reply = assemble(&broker, &frame, targets, look.replies);
         let mut room = look.room;
@@ -120,6 +121,27 @@ pub(crate) fn handle(
         Staged::Parked(answer)
     } else {
         Staged::Later(answer)
+    }
+}
+
+/// A response that makes a consumer reset its position may only come from the current leader.
+async fn confirm_resets(broker: &Broker, targets: &[Target], replies: &mut [FetchPartitionReply]) {
+    let mut confirmed = Confirmed::new();
+    for (target, reply) in targets.iter().zip(replies) {
+        let is_out_of_range = reply.error_code == ResponseError::OffsetOutOfRange.code();
+        if let (Some(topic), Ok(partition)) = (&target.topic, &target.partition)
+            && (is_out_of_range || reply.diverging_epoch.is_some())
+        {
+            let leads = broker.confirm_leader(topic, target.key.partition, &mut confirmed);
+            let moved = Err(ReadError::NotLeader);
+            if let Err(error) = leads
+                .await
+                .and(if partition.is_closed() { moved } else { Ok(()) })
+            {
+                reply.error_code = error_code::read(&error).code();
+                reply.diverging_epoch = None;
+            }
+        }
     }
 }
 
@@ -209,6 +231,7 @@ impl Target {
             Err(code) => Err(*code),
             Ok(topic) => match topic.partition(key.partition) {
                 None => Err(ResponseError::UnknownTopicOrPartition),
+                Some(_) if !broker.is_current() => Err(ResponseError::NotLeaderOrFollower),
                 Some(led) => led.map_err(|e| error_code::unavailable_partition(&e)),
             },
         };
@@ -257,14 +280,16 @@ fn assemble(
     let news = news(broker, session_id, &targets, &replies);
     let mut topics: Vec<FetchTopicReply> = Vec::new();
     let mut place: BTreeMap<(Uuid, StrBytes), usize> = BTreeMap::new();
-    let mut node_endpoints = Vec::new();
+    let mut node_endpoints: Vec<(i32, StrBytes, i32)> = Vec::new();
     for ((target, mut reply), is_news) in targets.into_iter().zip(replies).zip(news) {
         if frame.incremental && !is_news {
             continue;
         }
         reply.current_leader = leader(broker, frame.version, &target, reply.error_code);
-        if let (Some((id, _)), true) = (reply.current_leader, node_endpoints.is_empty()) {
-            let (host, port) = broker.address(frame.listener);
+        if let Some((id, _)) = reply.current_leader
+            && node_endpoints.iter().all(|(known, ..)| *known != id)
+            && let Some((host, port)) = broker.routing().address(id.into(), frame.listener)
+        {
             node_endpoints.push((id, host, port));
         }
         let name = target
@@ -328,7 +353,7 @@ fn leader(broker: &Broker, version: i16, target: &Target, code: i16) -> Option<(
     }
     let topic = target.topic.as_ref()?;
     let partition = topic.any_partition(target.key.partition)?;
-    let (id, epoch) = broker.said_leader(partition);
+    let (id, epoch) = broker.routing().leader(partition);
     Some((id.0, epoch))
 }
 

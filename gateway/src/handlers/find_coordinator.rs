@@ -9,13 +9,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use coordinator::service::groups::Route;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use crate::broker::Broker;
+use crate::broker::{Broker, Routing};
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 const KEY_TYPE_GROUP: i8 = 0;
@@ -27,7 +26,8 @@ pub(crate) fn handle(
     context: &RequestContext,
     request: &FindCoordinatorRequest,
 ) -> Staged<ApiResponse> {
-    let find = |key: &StrBytes| find(broker, context, request.key_type, key);
+    let routing = broker.routing();
+    let find = |key: &StrBytes| find(&routing, context, request.key_type, key);
     let mut response = FindCoordinatorResponse::default();
     if context.version >= 4 {
         let mut seen = BTreeSet::new();
@@ -45,22 +45,25 @@ pub(crate) fn handle(
     Staged::Now(ApiResponse::FindCoordinator(Box::new(response)))
 }
 
-fn find(broker: &Broker, context: &RequestContext, key_type: i8, key: &StrBytes) -> Coordinator {
+fn find(
+    routing: &Routing<'_>,
+    context: &RequestContext,
+    key_type: i8,
+    key: &StrBytes,
+) -> Coordinator {
     let mut coordinator = Coordinator::default().with_key(key.clone());
-    let here = match key_type {
-        KEY_TYPE_GROUP => matches!(broker.groups().route(key), Route::Here { .. }),
-        KEY_TYPE_TRANSACTION => broker.txns().coordinates(key),
-        _ => false,
+    let owner = match key_type {
+        KEY_TYPE_GROUP => routing.group_coordinator(key),
+        KEY_TYPE_TRANSACTION => routing.txn_coordinator(key),
+        _ => None,
     };
+    if let Some(id) = owner
+        && let Some((host, port)) = routing.address(id, context.connection.listener)
+    {
+        let located = coordinator.with_node_id(id).with_host(host).with_port(port);
+        return located.with_error_message(None);
+    }
     let code = match key_type {
-        _ if here => {
-            let (host, port) = broker.address(context.connection.listener);
-            return coordinator
-                .with_node_id(BrokerId(broker.id().0))
-                .with_host(host)
-                .with_port(port)
-                .with_error_message(None);
-        }
         KEY_TYPE_GROUP | KEY_TYPE_TRANSACTION => ResponseError::CoordinatorNotAvailable,
         KEY_TYPE_SHARE if context.version >= 6 => ResponseError::CoordinatorNotAvailable,
         _ => ResponseError::InvalidRequest,

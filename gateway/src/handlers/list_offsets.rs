@@ -11,7 +11,8 @@ use kafka_protocol::messages::list_offsets_response::{
 };
 use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse, TopicName};
 
-use crate::broker::Broker;
+use super::shared::led;
+use crate::broker::{Broker, Confirmed};
 use crate::handlers::error_code;
 use crate::partition::{Isolation, ListedOffset, Partition};
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
@@ -41,6 +42,7 @@ pub(crate) fn handle(
             }
         }
         let mut response = ListOffsetsResponse::default();
+        let mut confirmed = Confirmed::new();
         for topic in request.topics {
             let mut answered = ListOffsetsTopicResponse::default();
             for asked in &topic.partitions {
@@ -48,7 +50,15 @@ pub(crate) fn handle(
                 let outcome = if repeats {
                     Err(ResponseError::InvalidRequest)
                 } else {
-                    one(&broker, &topic.name, asked, isolation, version).await
+                    one(
+                        &broker,
+                        &mut confirmed,
+                        &topic.name,
+                        asked,
+                        isolation,
+                        version,
+                    )
+                    .await
                 };
                 answered
                     .partitions
@@ -63,16 +73,13 @@ pub(crate) fn handle(
 
 async fn one(
     broker: &Broker,
+    confirmed: &mut Confirmed,
     topic: &TopicName,
     asked: &ListOffsetsPartition,
     isolation: Isolation,
     version: i16,
 ) -> Result<ListedOffset, ResponseError> {
-    let hosted = broker.find_topic(topic).map_err(error_code::no_topic)?;
-    let partition = hosted
-        .partition(asked.partition_index)
-        .ok_or(ResponseError::UnknownTopicOrPartition)?
-        .map_err(|error| error_code::unavailable_partition(&error))?;
+    let partition = led::partition(broker, topic, asked.partition_index, confirmed).await?;
     let epoch = if version >= 4 {
         asked.current_leader_epoch
     } else {

@@ -18,8 +18,8 @@ use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
 use super::shared::operations;
-use super::{bounded, in_turn};
-use crate::broker::{Broker, HostedTopic, NoTopic};
+use super::{bounded, forward, in_turn};
+use crate::broker::{Broker, HostedTopic, NoTopic, Routing};
 use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
@@ -60,20 +60,43 @@ pub(crate) fn handle(
     if version < BY_ID && asked.topics.iter().flatten().any(is_by_id) {
         return Staged::Now(refused(&asked));
     }
-    let missing = missing_names(broker, &asked, may_create);
-    if missing.is_empty() {
+    // In a cluster, another broker may have just created what this one does not know.
+    let is_behind = broker.cluster_link().is_some() && lacks_any(broker, &asked);
+    if !is_behind && missing_names(broker, &asked, may_create).is_empty() {
         return bounded(broker, context, move |broker| answer(broker, &asked));
     }
-    let broker = broker.clone();
+    let (broker, context) = (broker.clone(), context.clone());
     Staged::Later(Box::pin(async move {
-        for name in missing {
-            if let Err(error) = broker.auto_create(&name).await {
-                // Each request for it comes here.
-                tracing::debug!(topic = name.as_str(), %error, "failed to auto-create topic");
-            }
+        if is_behind {
+            forward::catch_up(&broker).await;
         }
+        let missing = missing_names(&broker, &asked, may_create);
+        auto_create(&broker, &context, missing).await;
         in_turn(&broker, version, |broker| answer(broker, &asked)).await
     }))
+}
+
+async fn auto_create(broker: &Arc<Broker>, context: &RequestContext, names: Vec<StrBytes>) {
+    if broker.cluster_link().is_some() && !names.is_empty() {
+        return forward::auto_create(broker, context, names).await;
+    }
+    for name in names {
+        if let Err(error) = broker.auto_create(&name).await {
+            // Each request for it comes here.
+            tracing::debug!(topic = name.as_str(), %error, "failed to auto-create topic");
+        }
+    }
+}
+
+fn lacks_any(broker: &Broker, asked: &Asked) -> bool {
+    asked
+        .topics
+        .iter()
+        .flatten()
+        .any(|topic| match &topic.name {
+            Some(name) if topic.topic_id.is_nil() => broker.topic_by_name(name).is_none(),
+            _ => broker.topic_by_id(topic.topic_id).is_none(),
+        })
 }
 
 /// A topic is answered once, however often it is asked for.
@@ -104,14 +127,14 @@ fn missing_names(broker: &Broker, asked: &Asked, may_create: bool) -> Vec<StrByt
 
 fn answer(broker: &Broker, asked: &Asked) -> ApiResponse {
     let mut response = MetadataResponse::default();
-    let (host, port) = broker.address(asked.listener);
-    let mut this = MetadataResponseBroker::default();
-    this.node_id = BrokerId(broker.id().0);
-    this.host = host;
-    this.port = port;
-    response.brokers.push(this);
+    let routing = broker.routing();
+    let brokers = routing.brokers(asked.listener).into_iter();
+    response.brokers.extend(brokers.map(|(id, host, port)| {
+        let listed = MetadataResponseBroker::default().with_node_id(id);
+        listed.with_host(host).with_port(port)
+    }));
     response.cluster_id = Some(broker.cluster_id());
-    response.controller_id = BrokerId(broker.id().0);
+    response.controller_id = routing.admin_target();
     response.cluster_authorized_operations = operations::NOT_GIVEN;
     if asked.of_cluster {
         response.cluster_authorized_operations = operations::CLUSTER;
@@ -119,11 +142,13 @@ fn answer(broker: &Broker, asked: &Asked) -> ApiResponse {
     response.topics = match &asked.topics {
         None => {
             let topics = broker.topics();
-            let topics = topics.iter().map(|topic| describe(broker, topic));
+            let topics = topics.iter().map(|topic| describe(&routing, topic));
             topics.collect()
         }
         Some(topics) => {
-            let topics = topics.iter().map(|topic| one(broker, topic, asked.version));
+            let topics = topics
+                .iter()
+                .map(|topic| one(broker, &routing, topic, asked.version));
             topics.collect()
         }
     };
@@ -163,10 +188,15 @@ fn refused(asked: &Asked) -> ApiResponse {
     ApiResponse::Metadata(Box::new(response.into()))
 }
 
-fn one(broker: &Broker, asked: &MetadataRequestTopic, version: i16) -> MetadataResponseTopic {
+fn one(
+    broker: &Broker,
+    routing: &Routing<'_>,
+    asked: &MetadataRequestTopic,
+    version: i16,
+) -> MetadataResponseTopic {
     if !asked.topic_id.is_nil() {
         return match broker.topic_by_id(asked.topic_id) {
-            Some(topic) => describe(broker, &topic),
+            Some(topic) => describe(routing, &topic),
             None => unknown(None, asked.topic_id, ResponseError::UnknownTopicId, version),
         };
     }
@@ -174,7 +204,7 @@ fn one(broker: &Broker, asked: &MetadataRequestTopic, version: i16) -> MetadataR
         return unknown(None, Uuid::nil(), ResponseError::InvalidRequest, version);
     };
     let code = match broker.find_topic(name) {
-        Ok(topic) => return describe(broker, &topic),
+        Ok(topic) => return describe(routing, &topic),
         Err(_) if !broker.valid_topic_name(name) => ResponseError::InvalidTopicException,
         Err(reason) => error_code::no_topic_in_metadata(reason),
     };
@@ -196,26 +226,25 @@ fn unknown(
     topic
 }
 
-fn describe(broker: &Broker, hosted: &HostedTopic) -> MetadataResponseTopic {
+fn describe(routing: &Routing<'_>, hosted: &HostedTopic) -> MetadataResponseTopic {
     let mut topic = MetadataResponseTopic::default();
     topic.name = Some(TopicName(hosted.name.clone()));
     topic.topic_id = hosted.id;
     topic.topic_authorized_operations = operations::NOT_GIVEN;
-    let replicas = broker.replicas();
     for (index, slot) in (0_i32..).zip(&hosted.partitions) {
         let mut partition = MetadataResponsePartition::default();
         partition.partition_index = index;
+        let leader = routing.leader(slot);
+        let replicas = routing.replicas(leader.0);
         partition.replica_nodes.clone_from(&replicas);
         partition.isr_nodes.clone_from(&replicas);
         match slot.unavailable() {
-            None => {
-                (partition.leader_id, partition.leader_epoch) = broker.said_leader(slot);
-            }
+            None => (partition.leader_id, partition.leader_epoch) = leader,
             Some(error) => {
                 partition.error_code = error_code::unavailable_partition(&error).code();
                 partition.leader_id = BrokerId(-1);
                 partition.isr_nodes = Vec::new();
-                partition.offline_replicas.clone_from(&replicas);
+                partition.offline_replicas = replicas;
             }
         }
         topic.partitions.push(partition);

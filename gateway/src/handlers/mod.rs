@@ -25,6 +25,7 @@ mod end_txn;
 pub mod error_code;
 mod fetch;
 mod find_coordinator;
+mod forward;
 mod heartbeat;
 mod incremental_alter_configs;
 mod init_producer_id;
@@ -40,6 +41,7 @@ mod offset_commit;
 mod offset_delete;
 mod offset_fetch;
 mod offset_for_leader_epoch;
+mod peer;
 mod produce;
 mod security;
 mod shared;
@@ -75,6 +77,9 @@ impl Broker {
         context: &RequestContext,
         request: ApiRequest,
     ) -> Staged<ApiResponse> {
+        if forward::applies(self, &request) {
+            return forward::handle(self, context, request);
+        }
         let turn = match in_its_place(context, &request).await {
             Ok(turn) => turn,
             Err(reason) => return Staged::Close(reason),

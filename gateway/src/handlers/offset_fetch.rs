@@ -9,7 +9,7 @@
 //! clients (aiokafka 0.14) look nowhere else, and take a partition that is not answered for one
 //! without an offset: they would read everything again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coordinator::machine::group::GroupError;
@@ -23,7 +23,7 @@ use kafka_protocol::messages::offset_fetch_response::{
 use kafka_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
-use super::{bounded, shared_text, text};
+use super::{in_turn, shared_text, text};
 use crate::broker::Broker;
 use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
@@ -36,23 +36,58 @@ pub(crate) fn handle(
     context: &RequestContext,
     request: OffsetFetchRequest,
 ) -> Staged<ApiResponse> {
-    let version = context.version;
-    bounded(broker, context, move |broker| {
-        let response = if version >= 8 {
-            several(broker, &request)
-        } else {
-            single(broker, version, &request)
+    let (broker, version) = (broker.clone(), context.version);
+    Staged::Later(Box::pin(async move {
+        let lost = lost_groups(&broker, version, &request).await;
+        in_turn(&broker, version, |broker| {
+            let response = if version >= 8 {
+                several(broker, &lost, &request)
+            } else {
+                single(broker, &lost, version, &request)
+            };
+            ApiResponse::OffsetFetch(Box::new(response.into()))
+        })
+        .await
+    }))
+}
+
+/// The groups that this broker cannot confirm to be its own. It would return old offsets.
+type Lost = BTreeMap<StrBytes, GroupError>;
+
+async fn lost_groups(broker: &Broker, version: i16, request: &OffsetFetchRequest) -> Lost {
+    let several = request.groups.iter().map(|group| &group.group_id);
+    let (mut lost, mut by_slot) = (Lost::new(), BTreeMap::new());
+    for group in several.chain((version < 8).then_some(&request.group_id)) {
+        let slot = broker.offsets().held_slot(group);
+        let confirmed = match by_slot.get(&slot) {
+            Some(known) => *known,
+            None => broker.confirm_coordinator(group).await,
         };
-        ApiResponse::OffsetFetch(Box::new(response.into()))
-    })
+        by_slot.insert(slot, confirmed);
+        lost.extend(confirmed.err().map(|error| (group.0.clone(), error)));
+    }
+    lost
+}
+
+fn fetch(
+    broker: &Broker,
+    lost: &Lost,
+    group: &StrBytes,
+    asked: Option<&[TopicPartitions]>,
+    require_stable: bool,
+) -> Result<Vec<FetchedTopic>, GroupError> {
+    match lost.get(group) {
+        Some(error) => Err(*error),
+        None => broker.offsets().fetch(group, asked, require_stable),
+    }
 }
 
 /// The answer of versions from 8 on, for several groups.
-fn several(broker: &Broker, request: &OffsetFetchRequest) -> OffsetFetchResponse {
+fn several(broker: &Broker, lost: &Lost, request: &OffsetFetchRequest) -> OffsetFetchResponse {
     let mut seen = BTreeSet::new();
     let groups = request.groups.iter().map(|group| {
         if seen.insert(&group.group_id) {
-            return one_of_many(broker, group, request.require_stable);
+            return one_of_many(broker, lost, group, request.require_stable);
         }
         // Once is enough, and keeps the answer in proportion.
         OffsetFetchResponseGroup::default()
@@ -63,15 +98,25 @@ fn several(broker: &Broker, request: &OffsetFetchRequest) -> OffsetFetchResponse
 }
 
 /// The answer of versions up to 7, for one group.
-fn single(broker: &Broker, version: i16, request: &OffsetFetchRequest) -> OffsetFetchResponse {
+fn single(
+    broker: &Broker,
+    lost: &Lost,
+    version: i16,
+    request: &OffsetFetchRequest,
+) -> OffsetFetchResponse {
     let asked = request.topics.as_ref().map(|topics| {
         let topic = topics
             .iter()
             .map(|topic| (&topic.name, &topic.partition_indexes));
         asked(topic)
     });
-    let offsets = broker.offsets();
-    let fetched = offsets.fetch(&request.group_id, asked.as_deref(), request.require_stable);
+    let fetched = fetch(
+        broker,
+        lost,
+        &request.group_id,
+        asked.as_deref(),
+        request.require_stable,
+    );
     let code = fetched.as_ref().err().map_or(0, |error| code(*error));
     let topics = fetched.unwrap_or_else(|_| unknown(asked.unwrap_or_default()));
     let topics = topics.into_iter().map(|topic| {
@@ -94,6 +139,7 @@ fn single(broker: &Broker, version: i16, request: &OffsetFetchRequest) -> Offset
 
 fn one_of_many(
     broker: &Broker,
+    lost: &Lost,
     group: &OffsetFetchRequestGroup,
     require_stable: bool,
 ) -> OffsetFetchResponseGroup {
@@ -103,8 +149,13 @@ fn one_of_many(
             .map(|topic| (&topic.name, &topic.partition_indexes));
         asked(topic)
     });
-    let offsets = broker.offsets();
-    let fetched = offsets.fetch(&group.group_id, asked.as_deref(), require_stable);
+    let fetched = fetch(
+        broker,
+        lost,
+        &group.group_id,
+        asked.as_deref(),
+        require_stable,
+    );
     let response = OffsetFetchResponseGroup::default().with_group_id(group.group_id.clone());
     match fetched {
         Ok(topics) => response.with_topics(topics.iter().map(topic_of_many).collect()),

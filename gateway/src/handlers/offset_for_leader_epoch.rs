@@ -12,7 +12,8 @@ use kafka_protocol::messages::{
     OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, TopicName,
 };
 
-use crate::broker::Broker;
+use super::shared::led;
+use crate::broker::{Broker, Confirmed};
 use crate::handlers::error_code;
 use crate::partition::EpochEnd;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
@@ -25,10 +26,11 @@ pub(crate) fn handle(
     let broker = broker.clone();
     Staged::Later(Box::pin(async move {
         let mut response = OffsetForLeaderEpochResponse::default();
+        let mut confirmed = Confirmed::new();
         for topic in request.topics {
             let mut answered = OffsetForLeaderTopicResult::default();
             for asked in &topic.partitions {
-                let found = one(&broker, &topic.topic, asked).await;
+                let found = one(&broker, &mut confirmed, &topic.topic, asked).await;
                 let mut result = EpochEndOffset::default();
                 result.partition = asked.partition;
                 let end = found.unwrap_or_else(|code| {
@@ -48,14 +50,11 @@ pub(crate) fn handle(
 
 async fn one(
     broker: &Broker,
+    confirmed: &mut Confirmed,
     topic: &TopicName,
     asked: &OffsetForLeaderPartition,
 ) -> Result<EpochEnd, ResponseError> {
-    let hosted = broker.find_topic(topic).map_err(error_code::no_topic)?;
-    let partition = hosted
-        .partition(asked.partition)
-        .ok_or(ResponseError::UnknownTopicOrPartition)?
-        .map_err(|error| error_code::unavailable_partition(&error))?;
+    let partition = led::partition(broker, topic, asked.partition, confirmed).await?;
     partition
         .check_leader_epoch(asked.current_leader_epoch)
         .map_err(|error| error_code::read(&error))?;

@@ -260,6 +260,10 @@ impl Unordered {
         let admitted = self.context.admitted.clone();
         let judge = || validate::batch(records, &hosted.rules, now_ms);
         match judged.unwrap_or_else(judge) {
+            Ok(valid) if !self.broker.is_current() => {
+                partition.redirect(valid.batch.header());
+                refuse(ResponseError::NotLeaderOrFollower)
+            }
             Ok(valid) => Outcome::Appending {
                 ticket: partition.append_opening(&valid.batch, opening, admitted),
                 timestamp: valid
@@ -394,7 +398,7 @@ impl Answering {
                     let elsewhere = outcome == Err(AppendError::NotLeader);
                     let mut filled = appended(outcome, timestamp, &partition, self.version);
                     if elsewhere {
-                        leader::name(&mut filled, self.broker.said_leader(&partition));
+                        leader::name(&mut filled, self.broker.routing().leader(&partition));
                     }
                     filled
                 }
@@ -408,7 +412,9 @@ impl Answering {
             }
         }
         let broker = &self.broker;
-        leader::locate(&mut self.response, |_| broker.address(self.listener));
+        leader::locate(&mut self.response, |id| {
+            broker.routing().address(id, self.listener)
+        });
         ApiResponse::Produce(Box::new(self.response))
     }
 }

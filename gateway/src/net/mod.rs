@@ -4,4 +4,5 @@
 pub mod connection;
 pub mod frame;
 pub mod order;
+pub(crate) mod peer;
 pub mod server;

@@ -74,8 +74,16 @@ impl Listener {
     /// Closes whatever connects, without end: clients come again instead of waiting.
     pub(crate) async fn turn_away(&self, clock: &dyn Clock) {
         loop {
-            if self.socket.accept().await.is_err() {
-                clock.sleep(ACCEPT_PAUSE).await;
+            self.accept(clock).await;
+        }
+    }
+
+    /// The next connection. An error only causes a pause.
+    pub(crate) async fn accept(&self, clock: &dyn Clock) -> (TcpStream, SocketAddr) {
+        loop {
+            match self.socket.accept().await {
+                Ok(accepted) => return accepted,
+                Err(_) => clock.sleep(ACCEPT_PAUSE).await,
             }
         }
     }

@@ -64,14 +64,18 @@ impl Partition {
         if fences.is_stale(header.producer_id, header.producer_epoch) {
             return Ticket::Ready(Err(AppendError::StaleEpoch));
         }
-        let stamped = batch.stamp(state.next_offset, self.epoch);
+        let stamped = batch.stamp(state.next_offset, self.epoch());
         let meta = BatchMeta {
             implicit_add: matches!(opening, Opening::Verified(guard) if guard.is_implicit()),
             ..BatchMeta::from_header(stamped.header(), append_ms, None)
         };
         if let Err(error) = state.may_append() {
             // It will come again: until then nothing that was sent behind it may take its place.
-            state.producers.refuse(&meta);
+            if error == AppendError::NotLeader {
+                state.producers.redirect(&meta);
+            } else {
+                state.producers.refuse(&meta);
+            }
             return Ticket::Ready(Err(error));
         }
         let verdict = state.producers.classify(&meta);
@@ -91,6 +95,10 @@ impl Partition {
             Verdict::Accept => self.queue(&mut state, stamped, meta, admitted),
             Verdict::DuplicateDurable(of) => Ticket::Ready(Ok(self.duplicate(of))),
             Verdict::DuplicateQueued(of) => self.wait_behind(&state, self.duplicate(of), admitted),
+            // librdkafka treats OUT_OF_ORDER_SEQUENCE_NUMBER as fatal if it follows that rejection.
+            Verdict::OutOfOrder if state.producers.follows_redirected(&meta) => {
+                Ticket::Ready(Err(AppendError::NotLeader))
+            }
             Verdict::OutOfOrder => self.refuse(AppendError::OutOfOrderSequence, admitted),
             Verdict::StaleEpoch => self.refuse(AppendError::StaleEpoch, admitted),
             Verdict::InvalidTxnState => self.refuse(AppendError::InvalidTxnState, admitted),
@@ -107,7 +115,7 @@ impl Partition {
         let partition = self.clone();
         let task = Box::pin(async move {
             let store = &partition.deps.store;
-            let led = store.acquire(partition.id, partition.epoch).await;
+            let led = store.acquire(partition.id, partition.epoch()).await;
             let outcome = Err(led.err().map_or(reason, AppendError::from));
             drop(admitted);
             // A client that went away is not waiting.
@@ -138,7 +146,7 @@ impl Partition {
         state.next_offset = last_offset + 1;
         let commit = self.deps.store.submit(vec![Op::Append(Append {
             log: self.id,
-            epoch: self.epoch,
+            epoch: self.epoch(),
             expect_end: base_offset,
             append_ms: meta.append_ms,
             batch: stamped,
@@ -254,6 +262,27 @@ mod tests {
         let gap = gap.outcome().await;
         assert_eq!(gap.unwrap_err(), AppendError::OutOfOrderSequence);
         assert_eq!(budget.available_permits(), 3);
+    }
+
+    #[tokio::test]
+    async fn a_batch_in_flight_during_a_takeover_is_rejected_like_the_one_before_it() {
+        let store = Arc::new(MemoryStore::new());
+        store.open_shard(SHARD, instance(1)).await.unwrap();
+        store.create(LOG, "t", SHARD).await.unwrap();
+        let old = lead(&store, 1).await;
+        let send = async |to: &Arc<Partition>, sequence| {
+            let ticket = to.append(&batch(sequence), Admitted::default());
+            ticket.outcome().await.map(|appended| appended.base_offset)
+        };
+        assert_eq!(send(&old, 0).await, Ok(0));
+        let new = old.successor();
+        new.lead(old.epoch());
+        assert_eq!(send(&new, 1).await, Err(AppendError::NotLeader));
+        new.reopen().await.unwrap();
+        assert_eq!(send(&new, 2).await, Err(AppendError::NotLeader));
+        assert_eq!(send(&new, 1).await, Ok(1));
+        assert_eq!(send(&new, 3).await, Err(AppendError::OutOfOrderSequence));
+        assert_eq!(send(&new, 2).await, Ok(2));
     }
 
     #[tokio::test]

@@ -76,7 +76,7 @@ impl Partition {
     }
 
     async fn end_within(&self, epoch: i32, visible: Visible) -> Result<EpochEnd, StoreError> {
-        let current = i32::try_from(self.epoch.0).unwrap_or(i32::MAX);
+        let current = i32::try_from(self.epoch().0).unwrap_or(i32::MAX);
         if epoch < 0 || epoch > current {
             return Ok(EpochEnd::UNKNOWN);
         }

@@ -137,6 +137,12 @@ impl Partition {
         self.state.lock().producers.refuse(&meta);
     }
 
+    /// As [`Partition::refuse_first`], when this broker cannot tell that it still leads.
+    pub(crate) fn redirect(&self, header: &BatchHeader) {
+        let meta = self.first_meta(header, false);
+        self.state.lock().producers.redirect(&meta);
+    }
+
     fn first_meta(&self, header: &BatchHeader, implicit_add: bool) -> BatchMeta {
         let now_ms = self.deps.env.clock.wall_ms();
         BatchMeta {

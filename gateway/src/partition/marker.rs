@@ -62,7 +62,7 @@ impl Partition {
         match state.producers.judge_marker(id, epoch, &info, now_ms) {
             MarkerVerdict::Append => {
                 state.guards.marker(id, epoch);
-                let stamped = batch.stamp(state.next_offset, self.epoch);
+                let stamped = batch.stamp(state.next_offset, self.epoch());
                 let meta = BatchMeta::from_header(stamped.header(), now_ms, Some(info));
                 self.queue(&mut state, stamped, meta, Admitted::default())
             }

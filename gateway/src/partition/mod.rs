@@ -38,6 +38,7 @@ pub mod validate;
 mod visible;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use coordinator::machine::producer::ProducerStates;
 use coordinator::service::fences::FenceTable;
@@ -104,6 +105,15 @@ struct State {
     aborted_forgotten: u64,
     /// Offsets at the end of the log that had been durable, and were gone when it was opened.
     missing: i64,
+    /// This broker has become the leader, and is opening the partition.
+    taking_over: bool,
+}
+
+impl State {
+    /// Whether an attempt to open the partition may change its status.
+    fn may_be_opened(&self) -> bool {
+        self.taking_over || self.status.is_of_storage()
+    }
 }
 
 /// What a partition needs from around it.
@@ -141,7 +151,8 @@ pub const UNPACKING_MAX: usize = 2;
 pub struct Partition {
     id: LogId,
     topic: Arc<str>,
-    epoch: LeaderEpoch,
+    /// Changes only before the partition is first opened.
+    epoch: AtomicU32,
     expiration_ms: i64,
     deps: PartitionDeps,
     state: Mutex<State>,
@@ -167,7 +178,7 @@ impl Partition {
 
     /// The leader epoch under which the log was acquired.
     pub fn epoch(&self) -> LeaderEpoch {
-        self.epoch
+        LeaderEpoch(self.epoch.load(Ordering::Relaxed))
     }
 
     /// What readers may see now.
@@ -220,7 +231,9 @@ impl Partition {
     /// Ends appending: the topic is deleted or the broker stops. Whoever waits for records looks
     /// again.
     pub fn close(&self, reason: AppendError) {
-        self.state.lock().status = Status::Closed(reason);
+        let mut state = self.state.lock();
+        (state.status, state.taking_over) = (Status::Closed(reason), false);
+        drop(state);
         self.visible.send_modify(|_| ());
     }
 }

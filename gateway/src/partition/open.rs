@@ -4,6 +4,7 @@
 //! that CRC; what lies behind it is replayed.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use coordinator::machine::producer::{BatchMeta, Image, MarkerInfo, ProducerStates};
@@ -80,7 +81,7 @@ impl Partition {
         Arc::new(Self {
             id,
             topic,
-            epoch,
+            epoch: epoch.0.into(),
             expiration_ms,
             state: Mutex::new(State {
                 status: Status::Closed(AppendError::Settling),
@@ -89,6 +90,7 @@ impl Partition {
                 next_offset: 0,
                 generation: 0,
                 missing: 0,
+                taking_over: false,
                 unsaved: Unsaved::new(Arc::clone(&deps.snapshot_pace)),
                 aborted_forgotten: 0,
             }),
@@ -98,6 +100,26 @@ impl Partition {
             cleaned: Mutex::default(),
             oldest: Oldest::default(),
         })
+    }
+
+    /// What stands for this partition while another broker leads it. It keeps nothing but the
+    /// batches that were rejected, which still come first if this broker leads it again.
+    pub(crate) fn successor(&self) -> Arc<Self> {
+        let (topic, deps) = (self.topic.clone(), self.deps.clone());
+        let next = Self::unopened(self.id, topic, self.epoch(), self.expiration_ms, deps);
+        next.close(AppendError::NotLeader);
+        let (mut new, mut old) = (next.state.lock(), self.state.lock());
+        new.producers.remember_refusals(&mut old.producers);
+        drop((new, old));
+        next
+    }
+
+    /// Lets a partition that another broker led be opened under `epoch`. Until it is open, clients
+    /// are still told that this broker is not the leader.
+    pub(crate) fn lead(&self, epoch: LeaderEpoch) {
+        let mut state = self.state.lock();
+        self.epoch.store(epoch.0, Ordering::Relaxed);
+        state.taking_over = true;
     }
 
     /// Opens a partition that its storage closed, or that was not opened yet: acquires the log and
@@ -131,14 +153,15 @@ impl Partition {
     pub fn not_opened(&self, error: &StoreError) {
         self.deps.refusals.count(error);
         let mut state = self.state.lock();
-        if state.status.is_of_storage() {
+        if state.may_be_opened() {
             state.status = Status::Closed(AppendError::from(error.clone()));
+            state.taking_over = false;
         }
     }
 
     async fn restored(&self) -> Result<Reopening, StoreError> {
         let (id, store) = (self.id, &*self.deps.store);
-        let log = store.acquire(id, self.epoch).await?;
+        let log = store.acquire(id, self.epoch()).await?;
         let image = match self.deps.snapshots.read(id).await {
             Some(restored) if covers(store, id, &restored, log.bounds).await? => restored.image,
             Some(restored) => {
@@ -187,7 +210,7 @@ impl Partition {
             ..
         } = opening;
         let mut state = self.state.lock();
-        if !state.status.is_of_storage() {
+        if !state.may_be_opened() {
             // Meanwhile the topic was deleted, or another broker took over.
             return;
         }
@@ -208,7 +231,7 @@ impl Partition {
         state.unsaved.add(replayed);
         state.next_offset = bounds.end;
         state.generation += 1;
-        state.status = Status::Open;
+        (state.status, state.taking_over) = (Status::Open, false);
     }
 
     /// Starts reading the log's end again after a failed commit.
@@ -229,11 +252,15 @@ impl Partition {
                 ) => {
                     self.deps.env.clock.sleep(SETTLE_RETRY).await;
                 }
+                // Its shard has moved to another broker.
+                Err(_) if self.is_closed() => return,
                 Err(error) => {
-                    tracing::error!(
-                        log = %self.id, %error,
-                        "failed to recover partition; taking it offline"
-                    );
+                    if error != StoreError::Fenced {
+                        tracing::error!(
+                            log = %self.id, %error,
+                            "failed to recover partition; taking it offline"
+                        );
+                    }
                     self.close(AppendError::from(error));
                     self.deps.repair.notify_one();
                     return;
@@ -244,7 +271,7 @@ impl Partition {
 
     /// What the log holds decides: batches of the dropped tail that are there become durable state.
     async fn settle_once(&self) -> Result<(), StoreError> {
-        let log = self.deps.store.acquire(self.id, self.epoch).await?;
+        let log = self.deps.store.acquire(self.id, self.epoch()).await?;
         let known = self.visible().high_watermark;
         // Collected first: the lock is not held while the log is read.
         let mut found = Vec::new();

@@ -70,8 +70,8 @@ impl Partition {
     pub fn check_leader_epoch(&self, current: i32) -> Result<(), ReadError> {
         match i64::from(current) {
             -1 => Ok(()),
-            epoch if epoch < i64::from(self.epoch.0) => Err(ReadError::FencedLeaderEpoch),
-            epoch if epoch > i64::from(self.epoch.0) => Err(ReadError::UnknownLeaderEpoch),
+            epoch if epoch < i64::from(self.epoch().0) => Err(ReadError::FencedLeaderEpoch),
+            epoch if epoch > i64::from(self.epoch().0) => Err(ReadError::UnknownLeaderEpoch),
             _ => Ok(()),
         }
     }
@@ -356,7 +356,7 @@ impl Partition {
 
     /// The epoch of this leader, as the wire has it.
     pub(super) fn epoch_for_clients(&self) -> i32 {
-        i32::try_from(self.epoch.0).unwrap_or(i32::MAX)
+        i32::try_from(self.epoch().0).unwrap_or(i32::MAX)
     }
 }
 

@@ -115,7 +115,7 @@ impl Partition {
         let state = self.state.lock();
         PartitionSnapshot {
             log: self.id,
-            epoch: self.epoch,
+            epoch: self.epoch(),
             visible: *self.visible.borrow(),
             image: state.producers.image(),
         }

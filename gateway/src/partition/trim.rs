@@ -78,7 +78,7 @@ impl Partition {
             .map_err(TrimError::Unavailable)?;
         let trim = Op::Trim {
             log: self.id,
-            epoch: self.epoch,
+            epoch: self.epoch(),
             start,
         };
         let trimmed = self.deps.store.submit(vec![trim]).await;

@@ -2,6 +2,7 @@
 //!
 //! It has a thread of its own: a process whose workers are wedged must still be able to say so.
 
+mod cluster;
 mod transactions;
 
 use std::collections::BTreeSet;
@@ -19,6 +20,7 @@ use store_adapter::runtime::{BoxFuture, Env};
 use store_adapter::volume::SpaceWatch;
 use tokio_util::sync::CancellationToken;
 
+use crate::broker::link::Link;
 use crate::broker::{Broker, Condition};
 use crate::metrics::Metrics;
 use crate::protocol::request_budget::ByteBudget;
@@ -75,7 +77,12 @@ impl Health {
     }
 
     /// Beats on the workers until `stop`.
-    pub(crate) async fn beat_until(self: Arc<Self>, stop: CancellationToken) {
+    pub(crate) fn start_beating(self: &Arc<Self>, stop: CancellationToken) {
+        let beats = Box::pin(Arc::clone(self).beat_until(stop));
+        drop(self.parts.env.runtime.spawn("beat", beats));
+    }
+
+    async fn beat_until(self: Arc<Self>, stop: CancellationToken) {
         loop {
             self.beat();
             tokio::select! {
@@ -143,6 +150,19 @@ fn serving(condition: &Condition) -> [Check; 2] {
     [shards, Check::degraded("partitions", why)]
 }
 
+/// A broker that is out of touch serves nothing. A broken link only causes retriable errors.
+fn cluster(link: &Link) -> Check {
+    if !link.node().is_current() {
+        let why = "failed to write a heartbeat or read the assignment within the session timeout";
+        return Check::new("cluster", Err(why.to_owned()));
+    }
+    let failed = link.unreachable().into_iter();
+    let failed: Vec<_> = failed
+        .map(|(broker, why)| format!("cannot reach broker {}: {why}", broker.0))
+        .collect();
+    Check::degraded("cluster", (!failed.is_empty()).then(|| failed.join("; ")))
+}
+
 /// What coordinators can't answer for yet, in slots.
 fn loading(txns: usize, groups: usize) -> Option<String> {
     (txns + groups > 0)
@@ -183,7 +203,7 @@ impl Views for Health {
         let coordinators = loading(txns.slots_loading(), groups.slots_loading());
         let coordinators = coordinators.or_else(|| refused.is_some().then(unwritten));
         let disk = full.or_else(|| refused.map(|why| format!("disk writes are failing: {why}")));
-        vec![
+        let mut checks = vec![
             Check::new("workers", self.workers()),
             Check::new("listeners", self.accepting()),
             Check::new("owner", self.owner()),
@@ -193,7 +213,9 @@ impl Views for Health {
             Check::degraded("coordinators", coordinators),
             Check::degraded("files", damaged),
             Check::degraded("disk", disk),
-        ]
+        ];
+        checks.extend(self.parts.broker.cluster_link().map(cluster));
+        checks
     }
 
     fn metrics(&self) -> Result<String, String> {

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use admin_api::TxnViews;
 use admin_api::views::{
-    Bounds, BoxFuture, HistoryView, HoldView, IdPattern, Job, KafkaCode, Look, NoPartition,
-    PartitionView, Pass,
+    Bounds, BoxFuture, ClusterViews, HistoryView, HoldView, IdPattern, Job, KafkaCode, Look,
+    NoPartition, PartitionView, Pass,
 };
 use coordinator::machine::group::GroupError;
 use coordinator::machine::group::offsets::OffsetTable;
@@ -25,6 +25,8 @@ use store_adapter::runtime::Env;
 use store_adapter::volume::Volume;
 use tokio::sync::{mpsc, oneshot};
 
+use super::cluster::Cluster;
+use crate::app::sockets::host_and_port;
 use crate::broker::txns::history::History;
 use crate::broker::txns::hold::{Hold, Holds};
 use crate::broker::{Broker, NoTopic};
@@ -48,6 +50,7 @@ pub(crate) struct Transactions {
     history: Arc<History>,
     holds: Arc<Holds>,
     files: IoTask,
+    cluster: Option<Cluster>,
     /// What takes long, for a thread of its own.
     jobs: mpsc::Sender<Job>,
 }
@@ -66,6 +69,7 @@ impl Transactions {
             history: Arc::clone(history),
             holds: Arc::clone(holds),
             files: IoTask::start(env, volume),
+            cluster: Cluster::of(broker),
             jobs: start_worker(env),
         })
     }
@@ -111,11 +115,7 @@ impl TxnViews for Transactions {
 
     fn kafka_address(&self) -> String {
         let (host, port) = self.broker.address(0);
-        if host.contains(':') {
-            format!("[{host}]:{port}")
-        } else {
-            format!("{host}:{port}")
-        }
+        host_and_port(&host, port)
     }
 
     fn kafka_code(&self, error: TxnError) -> KafkaCode {
@@ -197,7 +197,7 @@ impl TxnViews for Transactions {
         for topic in self.broker.topics() {
             for (index, partition) in (0..).zip(&topic.partitions) {
                 let visible = partition.visible();
-                if visible.last_stable < visible.high_watermark {
+                if visible.last_stable < visible.high_watermark && partition.elsewhere().is_none() {
                     count += 1;
                     if found.len() < max {
                         found.push((topic.name.to_string(), index));
@@ -280,6 +280,10 @@ impl TxnViews for Transactions {
 
     fn holds(&self) -> Vec<HoldView> {
         self.holds.list().into_iter().map(hold_view).collect()
+    }
+
+    fn cluster(&self) -> Option<&dyn ClusterViews> {
+        Some(self.cluster.as_ref()?)
     }
 }
 

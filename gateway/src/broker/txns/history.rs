@@ -14,6 +14,7 @@ use coordinator::machine::txn::{Transition, TxnState};
 use coordinator::service::txns::HistorySink;
 use coordinator::volume::format::HistoryLine;
 use coordinator::volume::layout::{Place, history_dir};
+use parking_lot::Mutex;
 use store_adapter::ids::OwnerEpoch;
 use store_adapter::runtime::Env;
 use store_adapter::volume::{Volume, VolumeError, VolumeFile, VolumePath};
@@ -69,6 +70,7 @@ pub struct History {
     orders: mpsc::Sender<Order>,
     /// For partitions and groups.
     room: Arc<Semaphore>,
+    owned: Arc<Mutex<BTreeMap<u32, OwnerEpoch>>>,
     counters: Arc<HistoryCounters>,
 }
 
@@ -77,10 +79,11 @@ impl History {
     pub fn start(env: &Env, volume: Arc<dyn Volume>, owned: Vec<(u32, OwnerEpoch)>) -> Arc<Self> {
         let (orders, queue) = mpsc::channel(QUEUE_MAX);
         let counters = Arc::new(HistoryCounters::default());
+        let owned = Arc::new(Mutex::new(BTreeMap::from_iter(owned)));
         let keeper = Keeper {
             env: env.clone(),
             volume,
-            owned: owned.into_iter().collect(),
+            owned: Arc::clone(&owned),
             open: BTreeMap::new(),
             paused: None,
             counters: Arc::clone(&counters),
@@ -90,8 +93,15 @@ impl History {
         Arc::new(Self {
             orders,
             room: Arc::new(Semaphore::new(QUEUE_NAMES_MAX)),
+            owned,
             counters,
         })
+    }
+
+    /// Sets the epochs under which these slots are written. A lost slot keeps its epoch, for the
+    /// transitions that are still queued.
+    pub(crate) fn assign(&self, owned: &[(u32, OwnerEpoch)]) {
+        self.owned.lock().extend(owned.iter().copied());
     }
 
     /// What was lost since the process began.
@@ -144,6 +154,7 @@ fn names(transition: &Transition) -> usize {
 #[derive(Debug)]
 struct Open {
     file: Arc<dyn VolumeFile>,
+    epoch: OwnerEpoch,
     seq: u64,
     len: u64,
 }
@@ -153,7 +164,7 @@ struct Open {
 struct Keeper {
     env: Env,
     volume: Arc<dyn Volume>,
-    owned: BTreeMap<u32, OwnerEpoch>,
+    owned: Arc<Mutex<BTreeMap<u32, OwnerEpoch>>>,
     /// At most one a slot.
     open: BTreeMap<u32, Open>,
     /// Until when nothing is tried, by the monotonic clock.
@@ -237,7 +248,8 @@ impl Keeper {
     }
 
     async fn append(&mut self, slot: u32, lines: &[Bytes]) -> Result<(), VolumeError> {
-        let full = |open: &Open| open.len >= FILE_BYTES_MAX;
+        let epoch = self.owned.lock().get(&slot).copied();
+        let full = |open: &Open| open.len >= FILE_BYTES_MAX || Some(open.epoch) != epoch;
         if self.open.get(&slot).is_none_or(full) {
             self.begin(slot).await?;
         }
@@ -252,7 +264,7 @@ impl Keeper {
 
     /// Begins the next file of a slot, and removes the oldest ones.
     async fn begin(&mut self, slot: u32) -> Result<(), VolumeError> {
-        let Some(epoch) = self.owned.get(&slot).copied() else {
+        let Some(epoch) = self.owned.lock().get(&slot).copied() else {
             return Ok(());
         };
         self.volume.create_dir_all(&history_dir(slot)).await?;
@@ -266,7 +278,15 @@ impl Keeper {
                 Err(error) => return Err(error),
             }
         };
-        self.open.insert(slot, Open { file, seq, len: 0 });
+        self.open.insert(
+            slot,
+            Open {
+                file,
+                epoch,
+                seq,
+                len: 0,
+            },
+        );
         if let Err(error) = self.prune(slot).await {
             tracing::debug!(slot, %error, "failed to remove old transaction history files");
         }

@@ -33,6 +33,10 @@ impl NodeHomes {
 }
 
 impl Homes for NodeHomes {
+    fn is_current(&self) -> bool {
+        self.0.is_current()
+    }
+
     fn partition(&self, topic: &str, id: Option<Uuid>, partition: i32) -> Home {
         let view = self.0.view();
         let Ok(partition) = u32::try_from(partition) else {

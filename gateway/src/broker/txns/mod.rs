@@ -1,6 +1,7 @@
 //! What carries out the decisions of the transaction coordinator on this broker: markers into the
 //! partitions it leads, decisions of staged offsets, fences, the queues of other brokers, history.
 
+pub(crate) mod hints;
 pub mod history;
 pub mod hold;
 mod homes;
@@ -17,6 +18,7 @@ use coordinator::service::txns::{HistorySink, TxnPorts};
 
 pub use self::homes::NodeHomes;
 pub use self::markers::LocalMarkers;
+pub(crate) use self::passes::spawn;
 pub use self::passes::start_passes;
 pub use self::queue::QueuePasses;
 pub(crate) use self::verify::{Candidate, Looked, Question, Unverified, Verification, look};

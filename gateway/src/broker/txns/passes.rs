@@ -15,9 +15,11 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use store_adapter::runtime::BoxFuture;
+use tokio::sync::Notify;
 
 use super::QueuePasses;
 use crate::broker::Broker;
+use crate::broker::link::message::Hint;
 
 /// Ids that one pass works on at a time.
 const AT_ONCE: usize = 64;
@@ -28,34 +30,39 @@ const AGAIN: Duration = Duration::from_millis(25);
 /// The longest between two looks at slots that are still being read.
 const LOADING_MAX: Duration = Duration::from_millis(400);
 
+/// Between two tests of the connections to other brokers.
+const PING: Duration = Duration::from_secs(2);
+
 /// Ids that a pass works on, some of them since an earlier turn.
 type Busy = Arc<Mutex<BTreeSet<Arc<str>>>>;
 
 /// Starts the passes of a broker; they end when it stops. Each waits for what is its own only.
 pub fn start_passes(broker: &Arc<Broker>, queues: QueuePasses) {
-    let config = broker.config();
+    let (config, wakes) = (broker.config(), broker.wakes());
+    let by_clock = |interval| (interval, Arc::default());
     let busy = Busy::default();
     every(
         broker,
         "txn-reaper",
-        config.txn_reap_interval,
+        by_clock(config.txn_reap_interval),
         move |broker| reap(broker, busy.clone()),
     );
     let busy = Busy::default();
     every(
         broker,
         "txn-expiry",
-        config.txn_expire_interval,
+        by_clock(config.txn_expire_interval),
         move |broker| expire(broker, busy.clone()),
     );
-    let poll = config.txn_poll_interval;
-    every(broker, "txn-fences", poll, fences);
+    every(broker, "ping", by_clock(PING), ping);
+    let poll = |wake: &Arc<Notify>| (config.txn_poll_interval, wake.clone());
+    every(broker, "txn-fences", poll(&wakes.fences), fences);
     let (polled, busy) = (queues.clone(), Busy::default());
-    every(broker, "txn-settle", poll, move |broker| {
+    every(broker, "txn-settle", poll(&wakes.settle), move |broker| {
         settle(broker, polled.clone(), busy.clone())
     });
     let polled = queues.clone();
-    every(broker, "txn-receive", poll, move |broker| {
+    every(broker, "txn-receive", poll(&wakes.receive), move |broker| {
         receive(broker, polled.clone())
     });
     let interval = config.txn_reconcile_interval;
@@ -88,11 +95,13 @@ async fn reconciles(broker: Weak<Broker>, interval: Duration, queues: QueuePasse
             (false, false) => AGAIN,
         };
         let wait = if loading || left { pause } else { interval };
-        let reread = broker.txns().reread();
+        let (reread, wake) = (broker.txns().reread(), broker.wakes().reconcile.clone());
         drop(broker);
         tokio::select! {
             biased;
             () = reread => {}
+            // A slot may have been gained.
+            () = wake.notified() => loading = true,
             () = clock.sleep(wait) => {}
         }
     }
@@ -104,7 +113,7 @@ fn is_loading(broker: &Broker) -> bool {
 }
 
 /// Runs a task until it ends or the broker stops; what is returned is that it has.
-fn spawn(
+pub(crate) fn spawn(
     broker: &Arc<Broker>,
     name: &str,
     work: impl Future<Output = ()> + Send + 'static,
@@ -123,7 +132,7 @@ fn spawn(
 fn every<F>(
     broker: &Arc<Broker>,
     name: &str,
-    interval: Duration,
+    (interval, wake): (Duration, Arc<Notify>),
     pass: impl Fn(Arc<Broker>) -> F + Send + 'static,
 ) where
     F: Future<Output = ()> + Send + 'static,
@@ -132,7 +141,11 @@ fn every<F>(
     let clock = broker.env().clock.clone();
     let turns = spawn(broker, name, async move {
         loop {
-            clock.sleep(interval).await;
+            tokio::select! {
+                biased;
+                () = wake.notified() => {}
+                () = clock.sleep(interval) => {}
+            }
             let Some(broker) = weak.upgrade() else {
                 return;
             };
@@ -140,6 +153,12 @@ fn every<F>(
         }
     });
     drop(turns);
+}
+
+async fn ping(broker: Arc<Broker>) {
+    if let Some(link) = broker.cluster_link() {
+        link.ping().await;
+    }
 }
 
 /// Aborts what is open for longer than its timeout.
@@ -205,7 +224,19 @@ async fn settle(broker: Arc<Broker>, queues: QueuePasses, busy: Busy) {
 /// Looks at what other brokers have given to this one. Each producer's is carried out by a task of
 /// its own: a partition that does not answer holds nobody else's up.
 async fn receive(broker: Arc<Broker>, queues: QueuePasses) {
-    match queues.receive().await {
+    let (link, again) = (
+        broker.cluster_link().cloned(),
+        broker.wakes().receive.clone(),
+    );
+    let done = move |id: &str| {
+        let Some(link) = link else { return };
+        if let Some((_, owner)) = link.node().view().assignment.txn_slot(id) {
+            link.hint(owner.broker, Hint::Done);
+        }
+        // A pass may have skipped the producer's next entry meanwhile.
+        again.notify_one();
+    };
+    match queues.receive_then(done).await {
         Ok(received) => {
             for work in received {
                 drop(spawn(&broker, "txn-received", work));

@@ -52,6 +52,14 @@ impl QueuePasses {
     /// # Errors
     /// If the queue can't be read.
     pub async fn receive(&self) -> Result<Vec<BoxFuture<'static, ()>>, QueueFileError> {
+        self.receive_then(|_| {}).await
+    }
+
+    /// The same; `done` is called with the transactional id of a producer whose entries are done.
+    pub(super) async fn receive_then(
+        &self,
+        done: impl FnOnce(&str) + Clone + Send + 'static,
+    ) -> Result<Vec<BoxFuture<'static, ()>>, QueueFileError> {
         let received = self.queues.received().await?;
         let mut works: Vec<BoxFuture<'static, ()>> = Vec::new();
         for of_one in received.chunk_by(|one, next| one.pid == next.pid) {
@@ -60,25 +68,29 @@ impl QueuePasses {
             };
             let mut busy = self.busy.lock();
             if busy.len() < RECEIVED_MAX && busy.insert(pid) {
-                let work = self.clone().carry_out_all(pid, of_one.to_vec());
+                let work = self
+                    .clone()
+                    .carry_out_all(pid, of_one.to_vec(), done.clone());
                 works.push(Box::pin(work));
             }
         }
         Ok(works)
     }
 
-    async fn carry_out_all(self, pid: ProducerId, entries: Vec<Received>) {
+    async fn carry_out_all(self, pid: ProducerId, entries: Vec<Received>, done: impl FnOnce(&str)) {
+        let mut finished = None;
         for one in entries {
             let (pid, txn_seq) = (one.pid.0, one.file.txn_seq);
             match self.carry_out(&one).await {
-                Ok(true) => {
-                    if let Err(error) = self.queues.done(&one).await {
+                Ok(true) => match self.queues.done(&one).await {
+                    Ok(()) => finished = Some(one.file.transactional_id),
+                    Err(error) => {
                         tracing::warn!(
                             pid, txn_seq, %error,
                             "failed to acknowledge queued markers"
                         );
                     }
-                }
+                },
                 Ok(false) => {
                     tracing::debug!(pid, txn_seq, "some queued markers belong to other brokers");
                 }
@@ -91,6 +103,9 @@ impl QueuePasses {
             }
         }
         self.busy.lock().remove(&pid);
+        if let Some(id) = finished {
+            done(&id);
+        }
     }
 
     async fn carry_out(&self, one: &Received) -> Result<bool, PortError> {

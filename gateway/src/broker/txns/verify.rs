@@ -11,6 +11,7 @@ use coordinator::machine::txn::{
 use store_adapter::batch::BatchHeader;
 use store_adapter::fault::{Fault, planted};
 
+use crate::broker::link::PEER_WAIT;
 use crate::broker::{Broker, HostedTopic};
 use crate::partition::{Guard, Opening, Partition};
 use crate::protocol::api::RequestContext;
@@ -132,14 +133,20 @@ pub(crate) fn look(broker: &Broker, version: i16, candidates: Vec<Candidate>) ->
 }
 
 impl Question {
-    /// Asks, at most [`GATE_WAIT_MS`].
+    /// Asks, for at most [`GATE_WAIT_MS`], or [`PEER_WAIT`] if another broker is the coordinator.
     pub(crate) async fn ask(
         self,
         broker: &Broker,
         context: &RequestContext,
         transactional_id: &str,
     ) -> Vec<Verification> {
-        let verified = within(broker, self.verified(broker, context, transactional_id)).await;
+        let patience = if broker.txns().coordinates(transactional_id) {
+            Duration::from_millis(GATE_WAIT_MS)
+        } else {
+            PEER_WAIT
+        };
+        let verified = self.verified(broker, context, transactional_id);
+        let verified = within(broker, patience, verified).await;
         let candidates = self.candidates.iter().zip(self.guards);
         let outcomes = candidates.map(|(one, guard)| {
             let Some(mut guard) = guard else {
@@ -196,16 +203,14 @@ impl Candidate {
     }
 }
 
-/// At most [`GATE_WAIT_MS`]. What was begun goes on: a partition that is added too late is in the
+/// At most `patience`. What was begun goes on: a partition that is added too late is in the
 /// transaction without a record.
 async fn within(
     broker: &Broker,
+    patience: Duration,
     ask: impl Future<Output = Result<Verified, TxnError>>,
 ) -> Result<Verified, Unverified> {
-    let late = broker
-        .env()
-        .clock
-        .sleep(Duration::from_millis(GATE_WAIT_MS));
+    let late = broker.env().clock.sleep(patience);
     tokio::select! {
         biased;
         answer = ask => answer.map_err(Unverified::Refused),

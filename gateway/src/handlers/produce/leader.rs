@@ -17,7 +17,10 @@ pub(super) fn name(partition: &mut PartitionProduceResponse, (id, epoch): Leader
 }
 
 /// Says, once for all partitions, where leaders are that were named.
-pub(super) fn locate(response: &mut ProduceResponse, at: impl Fn(BrokerId) -> (StrBytes, i32)) {
+pub(super) fn locate(
+    response: &mut ProduceResponse,
+    at: impl Fn(BrokerId) -> Option<(StrBytes, i32)>,
+) {
     let partitions = response.responses.iter();
     let mut leaders: Vec<BrokerId> = partitions
         .flat_map(|topic| &topic.partition_responses)
@@ -27,13 +30,11 @@ pub(super) fn locate(response: &mut ProduceResponse, at: impl Fn(BrokerId) -> (S
     leaders.sort_unstable();
     leaders.dedup();
     let endpoint = |id| {
-        let (host, port) = at(id);
-        NodeEndpoint::default()
-            .with_node_id(id)
-            .with_host(host)
-            .with_port(port)
+        let (host, port) = at(id)?;
+        let endpoint = NodeEndpoint::default().with_node_id(id);
+        Some(endpoint.with_host(host).with_port(port))
     };
-    response.node_endpoints = leaders.into_iter().map(endpoint).collect();
+    response.node_endpoints = leaders.into_iter().filter_map(endpoint).collect();
 }
 
 #[cfg(test)]
@@ -57,7 +58,7 @@ mod tests {
         }
         let mut response = ProduceResponse::default().with_responses(vec![topic]);
         let host = StrBytes::from_static_str("here");
-        locate(&mut response, |_| (host.clone(), 9092));
+        locate(&mut response, |_| Some((host.clone(), 9092)));
         for (version, leaders, located) in [
             (9, [(-1, -1); 3], 0),
             (10, [(-1, -1), (7, 5), (7, 6)], 1),

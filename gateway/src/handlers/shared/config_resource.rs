@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::BrokerId;
 use kafka_protocol::protocol::StrBytes;
 
 use crate::broker::{Broker, TopicError};
@@ -115,21 +116,29 @@ pub(crate) async fn alter(
 ) -> Result<(), Refusal> {
     // One that is refused waits for nothing, and a request has many.
     tokio::task::yield_now().await;
+    // The controller changes the configs of other brokers for them.
+    let id = name
+        .parse()
+        .ok()
+        .filter(|_| kind == BROKER && broker.cluster_link().is_some());
+    if id.is_some_and(|id| broker.routing().knows(BrokerId(id))) {
+        return alter_broker(broker, id, change, validate_only).await;
+    }
     match find(broker, kind, name)? {
         Resource::Topic(name) => alter_topic(broker, &name, change, validate_only).await,
-        Resource::Broker => alter_broker(broker, false, change, validate_only).await,
-        Resource::EveryBroker => alter_broker(broker, true, change, validate_only).await,
+        Resource::Broker => alter_broker(broker, Some(broker.id().0), change, validate_only).await,
+        Resource::EveryBroker => alter_broker(broker, None, change, validate_only).await,
     }
 }
 
 async fn alter_broker(
     broker: &Broker,
-    of_all: bool,
+    id: Option<i32>,
     change: Change,
     validate_only: bool,
 ) -> Result<(), Refusal> {
     let change = move |current: &_| change.apply(current, keys::find_dynamic);
-    let altered = broker.alter_broker_configs(of_all, change, validate_only);
+    let altered = broker.alter_broker_configs(id, change, validate_only);
     altered.await.map_err(|error| refuse(&error))
 }
 

@@ -229,7 +229,7 @@ impl Partition {
         let known_upto = scan.end().max(self.cleaned.lock().upto);
         let rewrite = Rewrite {
             log: self.id,
-            epoch: self.epoch,
+            epoch: self.epoch(),
             upto: known_upto.min(plan.upto),
             seal: plan.seal,
             sieve: Arc::new(survivors),

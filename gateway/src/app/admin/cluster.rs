@@ -1,0 +1,63 @@
+//! What the admin API sees of the cluster, and how it reaches the other brokers.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use admin_api::views::{BoxFuture, ClusterViews, Responder};
+use coordinator::service::cluster::ClusterNode;
+use store_adapter::ids::BrokerId;
+
+use crate::broker::Broker;
+use crate::broker::link::Link;
+use crate::broker::link::message::{Request, Response};
+
+#[derive(Debug)]
+pub(super) struct Cluster {
+    broker: Arc<Broker>,
+    node: ClusterNode,
+}
+
+impl Cluster {
+    pub(super) fn of(broker: &Arc<Broker>) -> Option<Self> {
+        Some(Self {
+            node: broker.node()?.clone(),
+            broker: broker.clone(),
+        })
+    }
+}
+
+impl ClusterViews for Cluster {
+    fn node(&self) -> &ClusterNode {
+        &self.node
+    }
+
+    fn unreachable(&self) -> BTreeMap<i32, String> {
+        let failed = self.broker.cluster_link().into_iter();
+        let failed = failed.flat_map(Link::unreachable);
+        failed.map(|(broker, why)| (broker.0, why)).collect()
+    }
+
+    fn ask(
+        &self,
+        broker: i32,
+        query: String,
+        patience: Duration,
+    ) -> BoxFuture<'_, Result<String, String>> {
+        Box::pin(async move {
+            let link = self.broker.cluster_link().ok_or("it has not joined yet")?;
+            match link
+                .call(BrokerId(broker), &Request::Admin(query), patience)
+                .await
+            {
+                Ok(Response::Admin(response)) => Ok(response),
+                Ok(_) => Err("its response is malformed".to_owned()),
+                Err(error) => Err(error.to_string()),
+            }
+        })
+    }
+
+    fn respond_with(&self, responder: Weak<Responder>) {
+        self.broker.set_admin(responder);
+    }
+}

@@ -1,0 +1,212 @@
+//! The process as a member of a cluster: its settings, its peer port, and its hand-over.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator::service::cluster::{Membership, Secret};
+use coordinator::volume::format::Health;
+use store_adapter::journal::{FlushPolicy, IndexStore, SledIndex};
+use store_adapter::runtime::Env;
+use tokio_util::sync::CancellationToken;
+
+use super::boot::{FLUSH_FOR, Running};
+use super::gateway::StartError;
+use super::sockets::{bind_endpoint, host_and_port};
+use crate::broker::PeerTransport;
+use crate::broker::link::message::Hint;
+use crate::config::{ClusterConfig, Config, Endpoint, StoreKind, hostname};
+use crate::net::peer::{self, PeerClient};
+use crate::net::server::Listener;
+
+/// The default size of a journal file in a cluster. A takeover scans the active file.
+const SHARED_SEGMENT_BYTES: u64 = 32 << 20;
+/// Between two attempts to open the peer port.
+const BIND_AGAIN: Duration = Duration::from_secs(5);
+/// Between two checks of whether the hand-over is done.
+const HAND_OVER_STEP: Duration = Duration::from_millis(20);
+/// How long a broker that holds nothing keeps telling its clients where to go.
+const LINGER: Duration = Duration::from_millis(300);
+
+/// What a broker needs to share a volume with others.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct Sharing {
+    /// How it takes part.
+    pub membership: Membership,
+    /// How it reaches the others.
+    pub transport: Arc<dyn PeerTransport>,
+    /// The journal's index and file size if the volume is shared at startup.
+    pub(super) index: Option<Arc<dyn IndexStore>>,
+    pub(super) segment_bytes: Option<u64>,
+}
+
+impl Sharing {
+    /// With the index and journal file size that a lone broker would use.
+    pub fn new(membership: Membership, transport: Arc<dyn PeerTransport>) -> Self {
+        Self {
+            membership,
+            transport,
+            index: None,
+            segment_bytes: None,
+        }
+    }
+
+    pub(super) fn real(env: &Env, config: &Config, cluster: &ClusterConfig) -> io::Result<Self> {
+        let mut secret = [0; 32];
+        getrandom::fill(&mut secret).map_err(io::Error::other)?;
+        let mut membership = Membership::new(config.store.label(), Secret::new(secret));
+        membership.exclusive = match (&config.store, config.flush) {
+            // One process locks its database.
+            (StoreKind::Kv { .. }, _) => Some("layout=kv".to_owned()),
+            // Acknowledged records could remain in one host's cache.
+            (_, FlushPolicy::Os) => Some("flush.policy=os".to_owned()),
+            _ => None,
+        };
+        let topics = &config.broker.topic_defaults;
+        let policies = [(topics.compact, "compact"), (topics.delete, "delete")];
+        let policies = policies.iter().filter_map(|(is, name)| is.then_some(*name));
+        membership.retention = format!(
+            "log.retention.ms={} log.retention.bytes={} log.cleanup.policy={}",
+            topics.retention.retention_ms,
+            topics.retention.retention_bytes,
+            policies.collect::<Vec<_>>().join(",")
+        );
+        membership.heartbeat_interval = cluster.heartbeat_interval;
+        membership.session_timeout = cluster.session_timeout;
+        membership.rebalance = cluster.rebalance;
+        // Brokers may share the index directory, but not an index.
+        let index = config
+            .index_dir
+            .join(format!("sled-{}", config.broker_id.name()));
+        let is_default = config
+            .broker
+            .settings
+            .given("journal.segment.bytes")
+            .is_none();
+        Ok(Self {
+            index: Some(Arc::new(SledIndex::new(env.clone(), index))),
+            segment_bytes: is_default.then_some(SHARED_SEGMENT_BYTES),
+            ..Self::new(membership, Arc::new(PeerClient::new(env)))
+        })
+    }
+}
+
+/// The port for other brokers. Unless it is configured, a lone broker does not open it.
+#[derive(Debug)]
+pub(super) struct PeerPort {
+    bound: Option<Listener>,
+    listen: Endpoint,
+    advertised: Option<Endpoint>,
+}
+
+impl PeerPort {
+    pub(super) fn new(config: &Config, cluster: &ClusterConfig) -> Result<Self, StartError> {
+        let first = config
+            .listeners
+            .first()
+            .map(|first| first.bind.host.clone());
+        let free = Endpoint {
+            host: first.unwrap_or_default(),
+            port: 0,
+        };
+        let bind = |listen| bind_endpoint("peer.listen", listen, false);
+        Ok(Self {
+            bound: cluster.peer_listen.as_ref().map(bind).transpose()?,
+            listen: cluster.peer_listen.clone().unwrap_or(free),
+            advertised: cluster.peer_advertised.clone(),
+        })
+    }
+
+    /// Serves the other brokers, from when there are some until `stop`.
+    pub(super) fn serve(mut self, running: &Running, stop: CancellationToken) {
+        let (broker, node) = (running.broker.clone(), running.node.clone());
+        let (clock, mut view) = (broker.env().clock.clone(), node.watch_view());
+        let task = async move {
+            let open = async {
+                while !node.is_shared() {
+                    view.changed().await.ok()?;
+                }
+                loop {
+                    let bound = self.bound.take();
+                    match bound
+                        .map_or_else(|| bind_endpoint("peer.listen", &self.listen, false), Ok)
+                    {
+                        Ok(listener) => return Some(listener),
+                        Err(error) => tracing::error!(%error, "failed to open the peer port"),
+                    }
+                    clock.sleep(BIND_AGAIN).await;
+                }
+            };
+            if let Some(Some(listener)) = stop.run_until_cancelled(open).await {
+                let address = self.address(&listener);
+                tracing::info!(address, "listening for other brokers");
+                node.set_peer_address(address);
+                peer::serve(listener, broker, node, stop).await;
+            }
+        };
+        drop(
+            running
+                .broker
+                .env()
+                .runtime
+                .spawn("peer-port", Box::pin(task)),
+        );
+    }
+
+    /// HOST:PORT for the other brokers.
+    fn address(&self, listener: &Listener) -> String {
+        let (bound, advertised) = (listener.address, self.advertised.as_ref());
+        let host = advertised.map(|advertised| advertised.host.clone());
+        let host = host.or_else(|| self.listen.is_wildcard().then(hostname)?);
+        let port = advertised
+            .map(|advertised| advertised.port)
+            .filter(|port| *port != 0);
+        host_and_port(
+            &host.unwrap_or(bound.ip().to_string()),
+            port.unwrap_or(bound.port()),
+        )
+    }
+}
+
+impl Running {
+    /// Asks the controller to move this broker's work to the others, and keeps serving until it
+    /// has, or for at most `patience`. Returns at once if no other broker is alive.
+    pub async fn hand_over(&self, patience: Duration) {
+        let (broker, node) = (&self.broker, &self.node);
+        let has_heirs = || {
+            let roster = node.roster();
+            let members = &roster.borrow().members;
+            let mut others = members.iter().filter(|member| member.id != node.broker());
+            others.any(|other| other.health == Some(Health::Alive))
+        };
+        let Some(link) = broker
+            .cluster_link()
+            .filter(|_| has_heirs() && !self.is_fenced())
+        else {
+            return;
+        };
+        // The new owners replay less.
+        broker.write_snapshots().await;
+        broker.txns().flushed(FLUSH_FOR).await;
+        let clock = &broker.env().clock;
+        let moved = async {
+            if let Err(error) = node.drain().await {
+                tracing::warn!(%error, "failed to mark this broker as draining");
+            }
+            node.refresh().await;
+            link.hint_all(Hint::Assignment);
+            while !broker.holds_nothing(node) && has_heirs() {
+                clock.sleep(HAND_OVER_STEP).await;
+            }
+            clock.sleep(LINGER).await;
+        };
+        tokio::select! {
+            biased;
+            () = moved => {}
+            () = clock.sleep(patience) => {
+                tracing::warn!("shutdown.drain.ms elapsed before the other brokers took over");
+            }
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Binding the sockets that the configuration names.
+
+use std::io;
+
+use super::boot::NamedListener;
+use super::gateway::StartError;
+use crate::broker::Advertised;
+use crate::config::{Endpoint, ListenerConfig};
+use crate::net::server::Listener;
+
+pub(super) fn host_and_port(host: &str, port: impl std::fmt::Display) -> String {
+    if host.contains(':') {
+        format!("[{host}]:{port}")
+    } else {
+        format!("{host}:{port}")
+    }
+}
+
+/// Binds every listener; a port 0 that clients would be told becomes the one that was taken.
+pub(super) fn bind(
+    listeners: &[ListenerConfig],
+) -> Result<(Vec<Listener>, Vec<NamedListener>), StartError> {
+    let mut sockets = Vec::new();
+    let mut named = Vec::new();
+    for listener in listeners {
+        let port = listener.bind.port;
+        let sharing = listeners.iter().filter(|other| other.bind.port == port);
+        let shares_port = port != 0 && sharing.count() > 1;
+        let socket = bind_endpoint("listeners", &listener.bind, shares_port)?;
+        let port = match listener.advertised.port {
+            0 => socket.address.port(),
+            port => port,
+        };
+        let host = listener.advertised.host.clone();
+        named.push(NamedListener {
+            name: listener.name.clone(),
+            advertised: Advertised { host, port },
+        });
+        sockets.push(socket);
+    }
+    Ok((sockets, named))
+}
+
+/// Binds the first address of an endpoint that can be bound.
+pub(super) fn bind_endpoint(
+    key: &'static str,
+    endpoint: &Endpoint,
+    shares_port: bool,
+) -> Result<Listener, StartError> {
+    let failed = |source| StartError::Bind {
+        key,
+        address: format!("{}:{}", endpoint.host, endpoint.port),
+        source,
+    };
+    let mut bound = Err(io::ErrorKind::NotFound.into());
+    for address in endpoint.bind_addresses().map_err(failed)? {
+        bound = bound.or_else(|_| Listener::bind_family(address, shares_port));
+    }
+    bound.map_err(failed)
+}

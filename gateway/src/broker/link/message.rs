@@ -1,0 +1,93 @@
+//! What brokers send each other, as JSON. A change that an older broker cannot read needs a new
+//! peer protocol version.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use coordinator::machine::txn::{Added, Client, Named, Session, TxnError, Verified};
+use coordinator::service::txns::Undecided;
+use serde::{Deserialize, Serialize};
+use store_adapter::ids::ProducerId;
+
+/// A request to another broker.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Request {
+    VerifyPartitions(Txn, Vec<Named>),
+    AddPartitions(Txn, Vec<Named>),
+    VerifyGroup(Txn, Arc<str>),
+    AddGroup(Txn, Arc<str>),
+    Undecided(BTreeSet<ProducerId>),
+    Producers(Vec<(String, i32)>),
+    Hint(Hint),
+    /// Responds when the broker serves the assignment that is on the volume.
+    CatchUp,
+    Forward(Forwarded),
+    /// A query of the admin API, which defines its form.
+    Admin(String),
+    Ping,
+}
+
+/// The transaction that a request is about.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Txn {
+    pub(crate) id: String,
+    pub(crate) session: Session,
+    pub(crate) client: Option<Client>,
+}
+
+/// Files that have changed. A hint carries no state: it only saves the wait for the next poll.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Hint {
+    /// The receiver's marker queue has an entry.
+    Queue,
+    /// An entry that the receiver queued is done.
+    Done,
+    Fences,
+    /// The assignment, or a registration.
+    Assignment,
+}
+
+/// A Kafka request for the controller, with the identity of its client.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Forwarded {
+    pub(crate) key: i16,
+    pub(crate) version: i16,
+    pub(crate) client_id: Option<String>,
+    pub(crate) client: Option<SocketAddr>,
+    /// In base64.
+    pub(crate) body: String,
+}
+
+/// A producer on a partition, as DescribeProducers reports it.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Producer {
+    pub(crate) id: i64,
+    pub(crate) epoch: i16,
+    pub(crate) last_sequence: i32,
+    pub(crate) last_timestamp: i64,
+    pub(crate) coordinator_epoch: i32,
+    pub(crate) txn_first_offset: Option<i64>,
+}
+
+/// The response to a [`Request`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) enum Response {
+    Verified(Verified),
+    Added(Added),
+    InTxn(Option<u64>),
+    Undecided(Undecided),
+    /// For each partition that was asked for; `None` unless the receiver leads it.
+    Producers(Vec<Option<Vec<Producer>>>),
+    Failed(TxnError),
+    Done,
+    /// The body of the Kafka response, in base64.
+    Forwarded(String),
+    NotController,
+    Admin(String),
+}

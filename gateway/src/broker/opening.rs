@@ -1,0 +1,150 @@
+//! Opening partitions, many at a time.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesOrdered;
+use store_adapter::ids::{LogId, ShardId};
+use store_adapter::store::StoreError;
+
+use super::{Broker, CatalogueTopic};
+use crate::partition::{AppendError, Lane, Partition, Reopening};
+
+/// Partitions that are opened at a time.
+const OPENING_MAX: usize = 1024;
+
+impl Broker {
+    /// The partitions of a topic from number `from` on, with their shards.
+    pub(super) fn unopened(
+        &self,
+        topic: &CatalogueTopic,
+        from: usize,
+    ) -> Vec<(Arc<Partition>, ShardId)> {
+        let name: Arc<str> = topic.name.as_str().into();
+        let partitions = (0_u32..).zip(&topic.partitions).skip(from);
+        partitions
+            .map(|(partition, (shard, epoch))| {
+                let id = LogId {
+                    topic: topic.id,
+                    partition,
+                };
+                let deps = self.deps(self.lane(*shard));
+                let expiration = self.config.producer_id_expiration_ms;
+                let partition = Partition::unopened(id, name.clone(), *epoch, expiration, deps);
+                (partition, *shard)
+            })
+            .collect()
+    }
+
+    /// Opens those of `partitions` that are in shards of this broker. Many at a time, so that their
+    /// fences share commits; in order, so that every start is the same.
+    pub(super) async fn open(&self, partitions: &[(Arc<Partition>, ShardId)]) {
+        let shards = self.hosted.shards();
+        let (own, others): (Vec<_>, Vec<_>) = partitions
+            .iter()
+            .partition(|(_, shard)| shards.contains_key(shard));
+        for (partition, _) in others {
+            // Who leads a partition owns its shard.
+            partition.close(AppendError::NotLeader);
+        }
+        let mut begun = Vec::with_capacity(own.len());
+        for some in own.chunks(OPENING_MAX) {
+            let mut beginning = FuturesOrdered::new();
+            for (partition, shard) in some {
+                beginning.push_back(self.begin_opening(partition, *shard));
+            }
+            while let Some(one) = beginning.next().await {
+                begun.push(one);
+            }
+        }
+        self.replay_together(&own, &mut begun).await;
+        let mut begun = begun.into_iter();
+        for some in own.chunks(OPENING_MAX) {
+            let mut finishing = FuturesOrdered::new();
+            for ((partition, shard), begun) in some.iter().zip(begun.by_ref()) {
+                finishing.push_back(async move {
+                    let opened = match begun {
+                        Ok(begun) => partition.finish_opening(begun).await,
+                        Err(error) => Err(error),
+                    };
+                    (partition, *shard, opened)
+                });
+            }
+            while let Some((partition, shard, opened)) = finishing.next().await {
+                if let Err(error) = opened {
+                    self.not_opened(partition, shard, &error);
+                }
+            }
+        }
+    }
+
+    fn not_opened(&self, partition: &Partition, shard: ShardId, error: &StoreError) {
+        // Why a shard is closed is said once for all that is in it.
+        if *error != StoreError::Fenced && self.store.check_shard(shard).is_ok() {
+            let (topic, partition) = (&**partition.topic(), partition.id().partition);
+            tracing::error!(topic, partition, %error, "failed to open partition");
+        }
+        self.repair.notify_one();
+    }
+
+    /// Replays what lies behind the snapshots in one pass, where that is less than a pass for each
+    /// partition. What is left is replayed when their opening is finished.
+    async fn replay_together(
+        &self,
+        partitions: &[&(Arc<Partition>, ShardId)],
+        begun: &mut [Result<Reopening, StoreError>],
+    ) {
+        let ids = partitions.iter().map(|(partition, _)| partition.id());
+        let mut openings: BTreeMap<LogId, &mut Reopening> = ids
+            .zip(begun)
+            .filter_map(|(log, begun)| Some((log, begun.as_mut().ok()?)))
+            .collect();
+        let behind = openings
+            .iter()
+            .filter_map(|(log, opening)| Some((*log, opening.next()?)));
+        let behind: Vec<_> = behind.collect();
+        let Some(mut batches) = self.store.read_through(&behind) else {
+            return;
+        };
+        while let Some(some) = batches.recv().await {
+            for (log, batch) in some {
+                let opening = openings.get_mut(&log);
+                let outcome = opening.map(|opening| opening.replay(log, &batch));
+                if outcome.is_some_and(|outcome| outcome.is_err()) {
+                    // It goes on by itself from there, and says why it can't.
+                    openings.remove(&log);
+                }
+            }
+        }
+    }
+
+    /// Opens a partition, with its log if there is none yet.
+    pub(super) async fn open_partition(
+        &self,
+        partition: &Partition,
+        shard: ShardId,
+    ) -> Result<(), StoreError> {
+        let begun = self.begin_opening(partition, shard).await?;
+        partition.finish_opening(begun).await
+    }
+
+    async fn begin_opening(
+        &self,
+        partition: &Partition,
+        shard: ShardId,
+    ) -> Result<Reopening, StoreError> {
+        let created = self.store.create(partition.id(), partition.topic(), shard);
+        if let Err(error) = created.await {
+            partition.not_opened(&error);
+            return Err(error);
+        }
+        partition.begin_opening().await
+    }
+
+    fn lane(&self, shard: ShardId) -> Lane {
+        let mut lanes = self.hosted.lanes.lock();
+        let new = || Lane::start(&self.env, &format!("lane-{}", shard.0)).0;
+        lanes.entry(shard).or_insert_with(new).clone()
+    }
+}

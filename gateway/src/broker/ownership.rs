@@ -1,0 +1,237 @@
+//! Keeps what this broker holds equal to what the assignment gives it, and checks claims for reads.
+//!
+//! Every move is a takeover without a handshake, so failures use the everyday path. Any change of
+//! an area's epoch discards all memory of the area.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinator::machine::group::GroupError;
+use coordinator::service::cluster::{ClusterNode, NodeError};
+use futures_util::future::join_all;
+use store_adapter::ids::{OwnerEpoch, ShardId};
+use store_adapter::store::StoreError;
+use store_adapter::volume::owned::Area;
+
+use super::link::message::Hint;
+use super::txns::history::History;
+use super::{Broker, HostedTopic, report_opened};
+use crate::partition::{AppendError, ReadError};
+
+/// After a move the passes run again and again, until the new owners have loaded their areas. The
+/// pause doubles from the first to the second of these.
+const WAKE_FIRST: Duration = Duration::from_millis(10);
+const WAKE_LAST: Duration = Duration::from_secs(2);
+
+/// The outcomes of one request's claim checks, by shard.
+pub(crate) type Confirmed = BTreeMap<ShardId, Result<(), ReadError>>;
+
+impl Broker {
+    /// Follows the assignment of transaction slots and group slots. Shards take longer to open, so
+    /// they follow with the topics.
+    pub(crate) async fn follow_slots(&self, node: &ClusterNode, history: &History) {
+        let mut view = node.watch_view();
+        let (mut owners, mut pause) = (None, WAKE_LAST);
+        loop {
+            let assignment = view.borrow_and_update().assignment.clone();
+            let slots = node.txn_slots();
+            history.assign(&slots);
+            self.txns().assign(slots);
+            self.offsets.assign(node.group_slots());
+            if let Some(link) = self.link.as_ref().filter(|_| node.is_controller()) {
+                link.hint_all(Hint::Assignment);
+            }
+            let now = [
+                &assignment.txn_slots,
+                &assignment.group_slots,
+                &assignment.shards,
+            ];
+            let before = owners.replace(now.map(Clone::clone));
+            if before != owners && (before.is_some() || node.is_shared()) {
+                pause = WAKE_FIRST;
+            }
+            loop {
+                tokio::select! {
+                    biased;
+                    changed = view.changed() => if changed.is_ok() { break } else { return },
+                    () = self.env.clock.sleep(pause), if pause < WAKE_LAST => pause *= 2,
+                }
+                self.wake_passes();
+            }
+        }
+    }
+
+    fn wake_passes(&self) {
+        for wake in [
+            &self.wakes.receive,
+            &self.wakes.settle,
+            &self.wakes.reconcile,
+        ] {
+            wake.notify_one();
+        }
+    }
+
+    /// Gives up the shards that are no longer assigned by the epoch that they were opened with. The
+    /// caller holds [`Hosted::changing`](super::hosted::Hosted).
+    pub(super) async fn release_shards(&self) {
+        let assigned = BTreeMap::from_iter(self.catalogue.shards());
+        let held = self.hosted.shards().into_iter();
+        let lost = held.filter(|(shard, epoch)| assigned.get(shard) != Some(epoch));
+        let lost: BTreeSet<ShardId> = lost.map(|(shard, _)| shard).collect();
+        if lost.is_empty() {
+            return;
+        }
+        for topic in self.topics() {
+            let shards = topic.partitions.iter().zip(&topic.shards);
+            let next = shards.clone().map(|(partition, shard)| {
+                if lost.contains(shard) {
+                    partition.successor()
+                } else {
+                    partition.clone()
+                }
+            });
+            self.hosted.insert(topic.with_partitions(next.collect()));
+            // After the swap, so that a waiting fetch finds the successor.
+            for (partition, _) in shards.filter(|(_, shard)| lost.contains(shard)) {
+                partition.close(AppendError::NotLeader);
+            }
+        }
+        (self.hosted.held.write()).retain(|shard, _| !lost.contains(shard));
+        let close = async |shard: ShardId| match self.store.close_shard(shard).await {
+            Ok(()) => tracing::info!(shard = shard.0, "released shard"),
+            Err(error) => tracing::warn!(shard = shard.0, %error, "failed to close shard"),
+        };
+        join_all(lost.into_iter().map(close)).await;
+    }
+
+    /// Takes over the newly assigned shards. Each serves as soon as it is open. The caller holds
+    /// [`Hosted::changing`](super::hosted::Hosted).
+    pub(super) async fn acquire_shards(&self) {
+        let (mut gained, held) = (self.catalogue.shards(), self.hosted.shards());
+        gained.retain(|(shard, _)| !held.contains_key(shard));
+        if gained.is_empty() || self.stopping.is_cancelled() {
+            return;
+        }
+        if let Err(error) = self.fences.load().await {
+            tracing::warn!(%error, "failed to refresh the list of fenced producers");
+        }
+        // Read after the shards, so that no leader epoch is older than its shard's owner epoch.
+        let topics = self.catalogue.topics();
+        let acquire = async |(shard, epoch): (ShardId, OwnerEpoch)| {
+            let began = self.env.clock.monotonic();
+            self.hosted.held.write().insert(shard, epoch);
+            self.open_shard(shard, epoch).await;
+            let mut led = Vec::new();
+            for topic in &topics {
+                let hosted = self.topic_by_id(topic.id);
+                let partitions = hosted.iter().flat_map(|hosted| &hosted.partitions);
+                for (partition, (of, epoch)) in partitions.zip(&topic.partitions) {
+                    if *of == shard {
+                        partition.lead(*epoch);
+                        led.push((partition.clone(), shard));
+                    }
+                }
+            }
+            self.open(&led).await;
+            self.wake_passes();
+            let ms = self.env.clock.monotonic().saturating_sub(began).as_millis();
+            tracing::info!(
+                shard = shard.0,
+                partitions = led.len(),
+                ms,
+                "took over shard"
+            );
+        };
+        join_all(gained.into_iter().map(acquire)).await;
+        self.delete_leftovers(&topics).await;
+    }
+
+    /// Repair retries a shard that fails to open.
+    async fn open_shard(&self, shard: ShardId, epoch: OwnerEpoch) {
+        match self.store.open_shard(shard, epoch).await {
+            Ok(opened) => report_opened(&opened),
+            // It has moved on already.
+            Err(StoreError::Fenced) => {}
+            Err(error) => {
+                tracing::error!(shard = shard.0, %error, "failed to take over shard");
+                if let (StoreError::Corrupt { path, why }, Some(node)) = (&error, self.node()) {
+                    node.report_damage(path, why).await;
+                }
+                self.repair.notify_one();
+            }
+        }
+    }
+
+    /// Whether this broker holds no shard and no slot.
+    pub(crate) fn holds_nothing(&self, node: &ClusterNode) -> bool {
+        self.hosted.shards().is_empty()
+            && node.txn_slots().is_empty()
+            && node.group_slots().is_empty()
+    }
+
+    /// False while this broker is out of touch with its cluster.
+    pub(crate) fn is_current(&self) -> bool {
+        self.node().is_none_or(ClusterNode::is_current)
+    }
+
+    /// Makes this broker serve the assignment that is on the volume now. Returns whether it could
+    /// read it.
+    pub(crate) async fn catch_up(self: &Arc<Self>) -> bool {
+        let Some(node) = self.node().filter(|node| node.is_shared()) else {
+            return true;
+        };
+        let is_current = node.refresh().await;
+        let version = self.catalogue.assignment_version();
+        if *self.hosted.followed.lock() != version {
+            self.follow_catalogue().await;
+        }
+        is_current
+    }
+
+    /// Checks on the volume that this broker still leads a partition, once per shard and request.
+    /// A replaced broker would return offsets that are too old, and make consumers reset (INV-V2).
+    /// The partition must be looked up again afterwards, or be found still open.
+    pub(crate) async fn confirm_leader(
+        &self,
+        topic: &HostedTopic,
+        partition: i32,
+        confirmed: &mut Confirmed,
+    ) -> Result<(), ReadError> {
+        let shard = usize::try_from(partition)
+            .ok()
+            .and_then(|n| topic.shards.get(n));
+        let Some(&shard) = shard else {
+            return Ok(());
+        };
+        if let Some(known) = confirmed.get(&shard) {
+            return known.clone();
+        }
+        let epoch = self.hosted.held.read().get(&shard).copied();
+        let outcome = match self.confirm(Area::Shard(shard), epoch).await {
+            Ok(()) => Ok(()),
+            Err(NodeError::NotLeader | NodeError::Stopped) => Err(ReadError::NotLeader),
+            Err(error) => Err(ReadError::Storage(error.to_string())),
+        };
+        confirmed.insert(shard, outcome.clone());
+        outcome
+    }
+
+    /// The same for the coordinator of a group, before its offsets are read.
+    pub(crate) async fn confirm_coordinator(&self, group: &str) -> Result<(), GroupError> {
+        let (slot, epoch) = (self.offsets.held_slot(group)).ok_or(GroupError::NotCoordinator)?;
+        let confirmed = self.confirm(Area::GroupSlot(slot), Some(epoch)).await;
+        confirmed.map_err(|error| match error {
+            NodeError::NotLeader | NodeError::Stopped => GroupError::NotCoordinator,
+            _ => GroupError::CoordinatorLoading,
+        })
+    }
+
+    async fn confirm(&self, area: Area, epoch: Option<OwnerEpoch>) -> Result<(), NodeError> {
+        match (self.node(), epoch) {
+            (Some(node), Some(epoch)) if node.is_current() => node.confirm_owner(area, epoch).await,
+            (None, Some(_)) => Ok(()),
+            _ => Err(NodeError::NotLeader),
+        }
+    }
+}

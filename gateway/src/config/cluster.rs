@@ -1,0 +1,50 @@
+//! How this broker takes part in a cluster.
+
+use std::time::Duration;
+
+use super::listeners::host_port;
+use super::{ConfigError, Endpoint, Settings, interval};
+
+/// The checked values of the cluster's keys.
+#[derive(Debug, Clone)]
+pub(crate) struct ClusterConfig {
+    pub(crate) shards: u32,
+    pub(crate) peer_listen: Option<Endpoint>,
+    pub(crate) peer_advertised: Option<Endpoint>,
+    pub(crate) heartbeat_interval: Duration,
+    pub(crate) session_timeout: Duration,
+    pub(crate) rebalance: bool,
+}
+
+impl ClusterConfig {
+    pub(crate) fn new(settings: &Settings) -> Result<Self, ConfigError> {
+        let endpoint = |key| match settings.get(key).value.as_str() {
+            "" => Ok(None),
+            text => (host_port(text).map(Some)).ok_or_else(|| settings.refuse(key, "HOST:PORT")),
+        };
+        let peer_advertised = endpoint("peer.advertised")?;
+        if peer_advertised.as_ref().is_some_and(Endpoint::is_wildcard) {
+            return Err(
+                settings.refuse("peer.advertised", "an address that other brokers can reach")
+            );
+        }
+        let heartbeat_interval = interval(settings, "broker.heartbeat.interval.ms")?;
+        let session_timeout = interval(settings, "broker.session.timeout.ms")?;
+        Ok(Self {
+            shards: settings.number("store.shards")?,
+            peer_listen: endpoint("peer.listen")?,
+            peer_advertised,
+            heartbeat_interval,
+            session_timeout: session_timeout.max(3 * heartbeat_interval),
+            rebalance: settings.is("auto.leader.rebalance.enable"),
+        })
+    }
+}
+
+impl Endpoint {
+    /// Whether it stands for every address of the host.
+    pub(crate) fn is_wildcard(&self) -> bool {
+        let address = self.host.parse::<std::net::IpAddr>();
+        self.host.is_empty() || address.is_ok_and(|address| address.is_unspecified())
+    }
+}

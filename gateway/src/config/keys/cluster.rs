@@ -1,0 +1,47 @@
+//! Keys of a cluster of several brokers.
+
+use super::{COUNT, Key, Kind, used};
+
+pub(super) const KEYS: &[Key] = &[
+    used(
+        "store.shards",
+        Kind::Int { min: 1, max: 1024 },
+        "1",
+        "The minimum number of shards, the units in which partitions move between brokers. A \
+         cluster has at least four per live broker, and the number never shrinks.",
+    ),
+    used(
+        "peer.listen",
+        Kind::Text,
+        "",
+        "HOST:PORT on which to listen for the other brokers. By default the broker takes a free \
+         port on the first listener's host, once a second broker has joined.",
+    ),
+    used(
+        "peer.advertised",
+        Kind::Text,
+        "",
+        "HOST:PORT at which the other brokers reach this one. Port 0 stands for the bound port. \
+         Defaults to the bound address, or to the host name if that is a wildcard.",
+    ),
+    used(
+        "broker.heartbeat.interval.ms",
+        COUNT,
+        "1000",
+        "Interval between heartbeats on the volume. Kafka's default is 2000.",
+    ),
+    used(
+        "broker.session.timeout.ms",
+        COUNT,
+        "3500",
+        "How long this broker may miss heartbeats before the others take over its work. At least \
+         three heartbeat intervals are used. Kafka's default is 9000.",
+    ),
+    used(
+        "auto.leader.rebalance.enable",
+        Kind::Bool,
+        "true",
+        "Whether the controller moves slots and shards to even out the load, once membership has \
+         been stable for 5 seconds.",
+    ),
+];

@@ -1,0 +1,280 @@
+//! Changes of topics, configs and features in a cluster. Any broker accepts them, and forwards each
+//! whole request to the controller, so that concurrent edits are applied one after the other.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::{Bytes, BytesMut};
+use kafka_protocol::messages as kp;
+use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
+
+use super::text;
+use crate::broker::link::message::{Forwarded, Request, Response};
+use crate::broker::link::{Link, PEER_WAIT};
+use crate::broker::{Broker, PeerError};
+use crate::protocol::admitted::Admitted;
+use crate::protocol::api::{ApiRequest, ApiResponse, ConnectionContext, RequestContext, Staged};
+use crate::protocol::turns::Turns;
+use crate::protocol::wire::codec;
+
+/// How long a request waits for a controller, which is longer than an election takes, and then for
+/// its response.
+const PATIENCE: Duration = Duration::from_secs(15);
+const RETRY: Duration = Duration::from_millis(100);
+
+/// Defines the conversions for the APIs that only the controller serves.
+macro_rules! forwarded {
+    ($($name:ident),*) => {
+        fn is_forwarded(request: &ApiRequest) -> bool {
+            matches!(request, $(ApiRequest::$name(_))|*)
+        }
+
+        fn encode_request(request: &ApiRequest, version: i16) -> Option<String> {
+            match request {
+                $(ApiRequest::$name(body) => encode(&**body, version),)*
+                _ => None,
+            }
+        }
+
+        fn encode_response(response: &ApiResponse, version: i16) -> Option<String> {
+            match response {
+                $(ApiResponse::$name(body) => encode(&**body, version),)*
+                _ => None,
+            }
+        }
+
+        fn decode_response(to: &ApiRequest, version: i16, body: &str) -> Option<ApiResponse> {
+            let mut body = Bytes::from(STANDARD.decode(body).ok()?);
+            Some(match to {
+                $(ApiRequest::$name(_) => {
+                    ApiResponse::$name(Box::new(Decodable::decode(&mut body, version).ok()?))
+                })*
+                _ => return None,
+            })
+        }
+    };
+}
+
+forwarded!(
+    CreateTopics,
+    DeleteTopics,
+    CreatePartitions,
+    AlterConfigs,
+    IncrementalAlterConfigs,
+    UpdateFeatures
+);
+
+fn encode(body: &impl Encodable, version: i16) -> Option<String> {
+    let mut bytes = BytesMut::new();
+    body.encode(&mut bytes, version).ok()?;
+    Some(STANDARD.encode(bytes))
+}
+
+/// Whether this broker is part of a cluster, and the request is for its controller.
+pub(super) fn applies(broker: &Broker, request: &ApiRequest) -> bool {
+    is_forwarded(request) && broker.cluster_link().is_some()
+}
+
+pub(super) fn handle(
+    broker: &Arc<Broker>,
+    context: &RequestContext,
+    request: ApiRequest,
+) -> Staged<ApiResponse> {
+    let (broker, context) = (broker.clone(), context.clone());
+    Staged::Later(Box::pin(async move {
+        let response = match broker.cluster_link() {
+            Some(link) => ask_controller(&broker, link, &context, &request).await,
+            None => None,
+        };
+        response.unwrap_or_else(|| timed_out(&request))
+    }))
+}
+
+/// Creates topics that a client asked about.
+pub(super) async fn auto_create(
+    broker: &Arc<Broker>,
+    context: &RequestContext,
+    names: Vec<StrBytes>,
+) {
+    let partitions = i32::try_from(broker.config().num_partitions).unwrap_or(1);
+    let topics = names.into_iter().map(|name| {
+        kp::create_topics_request::CreatableTopic::default()
+            .with_name(name.into())
+            .with_num_partitions(partitions)
+            .with_replication_factor(-1)
+    });
+    let request = kp::CreateTopicsRequest::default().with_topics(topics.collect());
+    let request = ApiRequest::CreateTopics(Box::new(request));
+    let context = RequestContext {
+        version: 4,
+        ..context.clone()
+    };
+    if let Staged::Later(created) = handle(broker, &context, request) {
+        // The caller reports which topics exist afterwards.
+        created.await;
+    }
+}
+
+/// `None` if the outcome is unknown, or no controller was found in time.
+async fn ask_controller(
+    broker: &Arc<Broker>,
+    link: &Link,
+    context: &RequestContext,
+    request: &ApiRequest,
+) -> Option<ApiResponse> {
+    let (clock, version) = (&broker.env().clock, context.version);
+    let end = clock.monotonic() + PATIENCE;
+    while clock.monotonic() < end {
+        if link.node().is_controller() {
+            return as_controller(broker, link, context, request.clone()).await;
+        }
+        let forwarded = Request::Forward(Forwarded {
+            key: request.key(),
+            version,
+            client_id: context.client_id.as_ref().map(ToString::to_string),
+            client: context.connection.peer,
+            body: encode_request(request, version)?,
+        });
+        let controller = link.node().view().assignment.controller;
+        match link.call(controller, &forwarded, PATIENCE).await {
+            Ok(Response::Forwarded(body)) => {
+                catch_up(broker).await;
+                return decode_response(request, version, &body);
+            }
+            Ok(Response::NotController) | Err(PeerError::NotSent(_)) => {}
+            _ => return None,
+        }
+        tokio::select! {
+            biased;
+            () = broker.stopping() => return None,
+            () = clock.sleep(RETRY) => {}
+        }
+    }
+    None
+}
+
+/// Waits, for a bounded time, until this broker serves the assignment that is on the volume.
+pub(super) async fn catch_up(broker: &Arc<Broker>) {
+    let (broker, env) = (broker.clone(), broker.env());
+    // In a task of its own: a takeover must not be dropped half-way.
+    let task = async move {
+        broker.catch_up().await;
+    };
+    tokio::select! {
+        biased;
+        () = env.runtime.spawn("catch-up", Box::pin(task)) => {}
+        () = env.clock.sleep(PEER_WAIT) => {}
+    }
+}
+
+/// Responds when every reachable broker serves the change.
+async fn as_controller(
+    broker: &Arc<Broker>,
+    link: &Link,
+    context: &RequestContext,
+    request: ApiRequest,
+) -> Option<ApiResponse> {
+    // A new controller may not serve its predecessor's last changes yet.
+    broker.catch_up().await;
+    let before = broker.assignment_version();
+    let response = match super::handle(broker, context, request).await {
+        Staged::Now(response) => response,
+        Staged::Later(response) => response.await,
+        _ => return None,
+    };
+    if broker.assignment_version() != before {
+        link.call_all(&Request::CatchUp).await;
+    }
+    Some(response)
+}
+
+/// Serves a request that another broker forwarded; `None` if it is malformed.
+pub(super) async fn serve(broker: &Arc<Broker>, forwarded: Forwarded) -> Option<Response> {
+    let Some(link) = broker
+        .cluster_link()
+        .filter(|link| link.node().is_controller())
+    else {
+        return Some(Response::NotController);
+    };
+    let (body, version) = (STANDARD.decode(forwarded.body).ok()?, forwarded.version);
+    let request = codec::decode(forwarded.key, version, body.into()).ok();
+    let request = request.filter(is_forwarded)?;
+    let context = RequestContext {
+        connection: Arc::new(ConnectionContext {
+            id: 0,
+            peer: forwarded.client,
+            local: None,
+            listener: 0,
+            software: OnceLock::new(),
+            turns: Turns::default(),
+        }),
+        version,
+        client_id: forwarded.client_id.as_deref().map(text),
+        received: broker.env().clock.monotonic(),
+        admitted: Admitted::default(),
+    };
+    let response = as_controller(broker, link, &context, request).await?;
+    encode_response(&response, version).map(Response::Forwarded)
+}
+
+/// REQUEST_TIMED_OUT.
+const CODE: i16 = 7;
+const WHY: &str = "The controller did not respond; the change may have been applied.";
+
+/// The response to a request whose outcome is unknown.
+fn timed_out(request: &ApiRequest) -> ApiResponse {
+    /// A response with one failed result for each item; `fill` copies what identifies the item.
+    macro_rules! failed {
+        ($api:ident . $list:ident, $items:expr, |$result:ident, $item:pat_param| $fill:expr) => {{
+            let mut response = ApiResponse::$api(Box::default());
+            if let ApiResponse::$api(body) = &mut response {
+                for $item in $items {
+                    let $result = body.$list.push_mut(Default::default());
+                    $fill;
+                    ($result.error_code, $result.error_message) = (CODE, Some(text(WHY)));
+                }
+            }
+            response
+        }};
+    }
+    match request {
+        ApiRequest::CreateTopics(it) => {
+            failed!(CreateTopics.topics, &it.topics, |to, of| to.name =
+                of.name.clone())
+        }
+        ApiRequest::CreatePartitions(it) => {
+            failed!(CreatePartitions.results, &it.topics, |to, of| to.name =
+                of.name.clone())
+        }
+        ApiRequest::DeleteTopics(it) => {
+            let by_name = it
+                .topic_names
+                .iter()
+                .map(|name| (Some(name.clone()), uuid::Uuid::nil()));
+            let all = by_name.chain(it.topics.iter().map(|of| (of.name.clone(), of.topic_id)));
+            failed!(DeleteTopics.responses, all, |to, of| (
+                to.name,
+                to.topic_id
+            ) = of)
+        }
+        ApiRequest::AlterConfigs(it) => failed!(AlterConfigs.responses, &it.resources, |to, of| {
+            (to.resource_type, to.resource_name) = (of.resource_type, of.resource_name.clone());
+        }),
+        ApiRequest::IncrementalAlterConfigs(it) => {
+            failed!(
+                IncrementalAlterConfigs.responses,
+                &it.resources,
+                |to, of| {
+                    (to.resource_type, to.resource_name) =
+                        (of.resource_type, of.resource_name.clone());
+                }
+            )
+        }
+        _ => {
+            let response = kp::UpdateFeaturesResponse::default().with_error_code(CODE);
+            ApiResponse::UpdateFeatures(Box::new(response.with_error_message(Some(text(WHY)))))
+        }
+    }
+}

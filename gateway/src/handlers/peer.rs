@@ -1,0 +1,69 @@
+//! Requests from other brokers. Each is served here and never passed on.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use coordinator::machine::txn::AddClass;
+
+use super::{describe_producers, forward};
+use crate::broker::Broker;
+use crate::broker::link::message::{Hint, Request, Response, Txn};
+
+impl Broker {
+    /// Serves a request from an authenticated broker. `None` means that it is malformed, and that
+    /// its connection should be closed. The future must not be dropped half-way.
+    pub async fn serve_peer(self: &Arc<Self>, request: &[u8]) -> Option<Bytes> {
+        let response = self.respond(serde_json::from_slice(request).ok()?).await?;
+        serde_json::to_vec(&response).ok().map(Bytes::from)
+    }
+
+    async fn respond(self: &Arc<Self>, request: Request) -> Option<Response> {
+        let (txns, class) = (self.txns(), AddClass::Implicit);
+        let outcome = match request {
+            Request::VerifyPartitions(Txn { id, session, .. }, named) => {
+                let verified = txns.verify_partitions(&id, session, &named);
+                verified.await.map(Response::Verified)
+            }
+            Request::AddPartitions(txn, named) => {
+                let client = txn.client.as_ref();
+                let added = txns.add_partitions(&txn.id, txn.session, &named, class, client);
+                added.await.map(Response::Added)
+            }
+            Request::VerifyGroup(Txn { id, session, .. }, group) => {
+                let verified = txns.verify_group(&id, session, &group);
+                verified.await.map(Response::InTxn)
+            }
+            Request::AddGroup(txn, group) => {
+                let client = txn.client.as_ref();
+                let added = txns.add_groups(&txn.id, txn.session, &group, class, client);
+                added.await.map(Response::Added)
+            }
+            Request::Undecided(producers) => {
+                txns.undecided(&producers).await.map(Response::Undecided)
+            }
+            Request::Producers(partitions) => Ok(describe_producers::serve(self, &partitions)),
+            Request::Hint(hint) => {
+                self.take_hint(hint).await;
+                Ok(Response::Done)
+            }
+            Request::CatchUp => {
+                self.catch_up().await;
+                Ok(Response::Done)
+            }
+            Request::Forward(forwarded) => return forward::serve(self, forwarded).await,
+            Request::Admin(query) => return Some(Response::Admin(self.serve_admin(query).await)),
+            Request::Ping => Ok(Response::Done),
+        };
+        Some(outcome.unwrap_or_else(Response::Failed))
+    }
+
+    async fn take_hint(&self, hint: Hint) {
+        match (hint, self.node()) {
+            (Hint::Queue, _) => self.wakes().receive.notify_one(),
+            (Hint::Done, _) => self.wakes().settle.notify_one(),
+            (Hint::Fences, _) => self.wakes().fences.notify_one(),
+            (Hint::Assignment, Some(node)) => drop(node.refresh().await),
+            (Hint::Assignment, None) => {}
+        }
+    }
+}

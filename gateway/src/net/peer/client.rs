@@ -1,0 +1,155 @@
+//! Outgoing connections: one to each broker, made when it is first needed.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use bytes::Bytes;
+use coordinator::service::cluster::{ClusterNode, Member};
+use parking_lot::Mutex;
+use store_adapter::ids::BrokerId;
+use store_adapter::runtime::{BoxFuture, Clock, Env};
+use tokio::io::BufReader;
+use tokio::net::TcpStream;
+use tokio::sync::{mpsc, oneshot};
+
+use super::handshake::{HANDSHAKE_MAX, Identity};
+use super::{FRAME_MAX, SILENCE_MAX, read_body, read_head, within, write_frame};
+use crate::broker::{PeerError, PeerTransport};
+
+/// Requests that wait to be written to one broker.
+const QUEUE_MAX: usize = 4096;
+
+type Reply = oneshot::Sender<Result<Bytes, PeerError>>;
+type Call = (Bytes, Reply);
+
+#[derive(Debug)]
+struct Connection {
+    /// The address and the instance of the other broker.
+    to: (String, u64),
+    /// Dropping it closes the connection.
+    calls: mpsc::Sender<Call>,
+}
+
+/// The transport over TCP.
+#[derive(Debug)]
+pub(crate) struct PeerClient {
+    env: Env,
+    connections: Mutex<BTreeMap<BrokerId, Connection>>,
+}
+
+impl PeerClient {
+    pub(crate) fn new(env: &Env) -> Self {
+        Self {
+            env: env.clone(),
+            connections: Mutex::default(),
+        }
+    }
+
+    fn send(&self, from: &ClusterNode, member: &Member, call: Call) -> io::Result<()> {
+        if call.0.len() > FRAME_MAX {
+            return Err(io::Error::other("the request is too large"));
+        }
+        let no_port = || io::Error::other("it has not opened its peer port yet");
+        let to = (member.peer.clone().ok_or_else(no_port)?, member.instance);
+        let mut connections = self.connections.lock();
+        let open = connections.get(&member.id);
+        let open = open.filter(|open| open.to == to && !open.calls.is_closed());
+        let calls = if let Some(open) = open {
+            open.calls.clone()
+        } else {
+            let (calls, queue) = mpsc::channel(QUEUE_MAX);
+            let task = run(
+                self.env.clone(),
+                Identity::of(from)?,
+                (member.id, to.0.clone()),
+                queue,
+            );
+            drop(self.env.runtime.spawn("peer-client", Box::pin(task)));
+            let kept = calls.clone();
+            connections.insert(member.id, Connection { to, calls: kept });
+            calls
+        };
+        (calls.try_send(call)).map_err(|_| io::Error::other("its connection is full or closed"))
+    }
+}
+
+impl PeerTransport for PeerClient {
+    fn call(
+        &self,
+        from: &ClusterNode,
+        to: &Member,
+        request: Bytes,
+    ) -> BoxFuture<'static, Result<Bytes, PeerError>> {
+        let (reply, response) = oneshot::channel();
+        let sent = self.send(from, to, (request, reply));
+        Box::pin(async move {
+            sent.map_err(|error| PeerError::NotSent(error.to_string()))?;
+            let lost = |_| Err(PeerError::Unknown("the connection was lost".to_owned()));
+            response.await.unwrap_or_else(lost)
+        })
+    }
+}
+
+async fn run(
+    env: Env,
+    own: Identity,
+    (to, address): (BrokerId, String),
+    mut calls: mpsc::Receiver<Call>,
+) {
+    let connect = async {
+        let mut stream = TcpStream::connect(&address).await?;
+        stream.set_nodelay(true)?;
+        own.connect(&mut stream, to.0).await.map(|()| stream)
+    };
+    let ended = match within(&*env.clock, HANDSHAKE_MAX, connect).await {
+        Ok(stream) => exchange(&*env.clock, stream, &mut calls).await,
+        Err(error) => Err(error),
+    };
+    let Err(error) = ended else { return };
+    let error = PeerError::NotSent(format!("the connection to {address} failed: {error}"));
+    calls.close();
+    while let Some((_, reply)) = calls.recv().await {
+        // The caller may have given up.
+        reply.send(Err(error.clone())).unwrap_or_default();
+    }
+}
+
+/// Writes requests and reads responses until the connection fails or is no longer wanted.
+async fn exchange(
+    clock: &dyn Clock,
+    mut stream: TcpStream,
+    calls: &mut mpsc::Receiver<Call>,
+) -> io::Result<()> {
+    let (reader, mut writer) = stream.split();
+    let waiting: Mutex<BTreeMap<u64, Reply>> = Mutex::default();
+    let write = async {
+        for id in 1.. {
+            let Some((request, reply)) = calls.recv().await else {
+                break;
+            };
+            if id % QUEUE_MAX as u64 == 0 {
+                waiting.lock().retain(|_, reply| !reply.is_closed());
+            }
+            if !reply.is_closed() {
+                waiting.lock().insert(id, reply);
+                write_frame(&mut writer, id, &request).await?;
+            }
+        }
+        Ok(())
+    };
+    let read = async {
+        let mut reader = BufReader::new(reader);
+        loop {
+            let (len, id) = within(clock, SILENCE_MAX, read_head(&mut reader, FRAME_MAX)).await?;
+            let body = within(clock, SILENCE_MAX, read_body(&mut reader, len)).await?;
+            if let Some(reply) = waiting.lock().remove(&id) {
+                reply.send(Ok(body)).unwrap_or_default();
+            }
+        }
+    };
+    tokio::select! {
+        biased;
+        ended = read => ended,
+        ended = write => ended,
+    }
+}

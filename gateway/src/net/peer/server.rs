@@ -1,0 +1,120 @@
+//! Incoming connections. They have their own memory budget, so clients cannot block them.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use coordinator::service::cluster::ClusterNode;
+use parking_lot::Mutex;
+use store_adapter::runtime::Told;
+use tokio::io::BufReader;
+use tokio::net::TcpStream;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio_util::sync::CancellationToken;
+
+use super::handshake::{HANDSHAKE_MAX, Identity};
+use super::{FRAME_MAX, SILENCE_MAX, read_body, read_head, within, write_frame};
+use crate::broker::Broker;
+use crate::net::server::Listener;
+
+/// Connections that have not authenticated yet.
+const HANDSHAKES_MAX: usize = 64;
+/// KiB of requests that are being served, from all brokers. Each counts as at least 1.
+const BUDGET_KIB: usize = 2 * FRAME_MAX / 1024;
+
+#[derive(Debug)]
+struct Server {
+    broker: Arc<Broker>,
+    node: ClusterNode,
+    budget: Arc<Semaphore>,
+    logged: Mutex<Told>,
+}
+
+/// Serves the other brokers until `stop`.
+pub(crate) async fn serve(
+    listener: Listener,
+    broker: Arc<Broker>,
+    node: ClusterNode,
+    stop: CancellationToken,
+) {
+    let env = broker.env().clone();
+    let server = Arc::new(Server {
+        broker,
+        node,
+        budget: Arc::new(Semaphore::new(BUDGET_KIB)),
+        logged: Mutex::default(),
+    });
+    let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
+    while let Some((stream, address)) = stop.run_until_cancelled(listener.accept(&*env.clock)).await
+    {
+        let Ok(untrusted) = handshakes.clone().try_acquire_owned() else {
+            continue;
+        };
+        let (server, stop) = (server.clone(), stop.clone());
+        let task = async move {
+            let served = stop.run_until_cancelled(server.connection(stream, untrusted));
+            // A broker that stops or is killed just closes its connections.
+            if let Some(Err(error)) = served.await
+                && error.kind() == io::ErrorKind::Other
+                && server
+                    .logged
+                    .lock()
+                    .is_due(server.broker.env().clock.monotonic())
+            {
+                tracing::warn!(%address, %error, "closed a connection to the peer port");
+            }
+        };
+        drop(env.runtime.spawn("peer-server", Box::pin(task)));
+    }
+}
+
+impl Server {
+    async fn connection(
+        &self,
+        mut stream: TcpStream,
+        untrusted: OwnedSemaphorePermit,
+    ) -> io::Result<()> {
+        let (clock, runtime) = (&*self.broker.env().clock, &self.broker.env().runtime);
+        stream.set_nodelay(true)?;
+        within(
+            clock,
+            HANDSHAKE_MAX,
+            Identity::of(&self.node)?.accept(&mut stream),
+        )
+        .await?;
+        drop(untrusted);
+        let (reader, mut writer) = stream.split();
+        // Bounded by the budget: each response holds its request's share.
+        let (respond, mut responses) = mpsc::unbounded_channel::<(u64, Option<Bytes>, _)>();
+        let read = async {
+            let mut reader = BufReader::new(reader);
+            loop {
+                let (len, id) =
+                    within(clock, SILENCE_MAX, read_head(&mut reader, FRAME_MAX)).await?;
+                let kib = u32::try_from(len / 1024 + 1).map_err(io::Error::other)?;
+                let share = self.budget.clone().acquire_many_owned(kib).await;
+                let request = within(clock, SILENCE_MAX, read_body(&mut reader, len)).await?;
+                let (broker, respond) = (self.broker.clone(), respond.clone());
+                let task = async move {
+                    let response = broker.serve_peer(&request).await;
+                    // The connection may be closed.
+                    drop(respond.send((id, response, share)));
+                };
+                drop(runtime.spawn("peer-request", Box::pin(task)));
+            }
+        };
+        let write = async {
+            while let Some((id, response, _share)) = responses.recv().await {
+                let response =
+                    response.ok_or_else(|| io::Error::other("a request is malformed"))?;
+                within(clock, SILENCE_MAX, write_frame(&mut writer, id, &response)).await?;
+            }
+            Ok(())
+        };
+        tokio::select! {
+            biased;
+            ended = write => ended,
+            ended = read => ended,
+        }
+    }
+}
