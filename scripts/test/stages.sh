@@ -168,6 +168,12 @@ stage_frameworks() {
     run_marked frameworks 2
 }
 
+stage_cluster() {
+    scripts/setup-clients.sh packages toolchains python java go flights
+    use_release_broker
+    run_marked cluster 2
+}
+
 stage_suites() {
     scripts/setup-clients.sh packages toolchains platformatic java go librdkafka suites-python \
         suites-rust

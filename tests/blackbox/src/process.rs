@@ -61,19 +61,23 @@ impl Port {
 /// # Errors
 /// If none is found.
 pub fn free_port() -> Result<Port> {
-    for _ in 0..1_000 {
-        let number = fastrand::u16(PORTS);
-        let Ok(held) = UdpSocket::bind((Ipv4Addr::LOCALHOST, number)) else {
-            continue;
-        };
-        if TcpListener::bind((Ipv4Addr::LOCALHOST, number)).is_ok() {
-            return Ok(Port {
-                number,
-                _held: held,
-            });
-        }
-    }
-    bail!("no free port from {} to {}", PORTS.start, PORTS.end)
+    Ok(free_ports(1)?.remove(0))
+}
+
+/// As [`free_port`], for ports with consecutive numbers.
+pub fn free_ports(count: u16) -> Result<Vec<Port>> {
+    let take = |number| {
+        let held = UdpSocket::bind((Ipv4Addr::LOCALHOST, number)).ok()?;
+        TcpListener::bind((Ipv4Addr::LOCALHOST, number)).ok()?;
+        Some(Port {
+            number,
+            _held: held,
+        })
+    };
+    let firsts = (0..1_000).map(|_| fastrand::u16(PORTS.start..PORTS.end - count));
+    let mut runs = firsts.filter_map(|first| (first..first + count).map(take).collect());
+    runs.next()
+        .with_context(|| format!("no free port from {} to {}", PORTS.start, PORTS.end))
 }
 
 /// A child process that is killed when dropped.

@@ -104,8 +104,10 @@ public final class Transactions {
             visible = watcher.visible;
         }
         System.out.printf(
-                "done all=%d counted=%d p50_us=%d p99_us=%d visible_p50_us=%d visible_p99_us=%d%n",
-                all, counted, latency.at(0.5), latency.at(0.99), visible.at(0.5), visible.at(0.99));
+                "done all=%d counted=%d p50_us=%d p99_us=%d visible_p50_us=%d visible_p99_us=%d"
+                        + " max_us=%d%n",
+                all, counted, latency.at(0.5), latency.at(0.99), visible.at(0.5), visible.at(0.99),
+                latency.at(1));
     }
 
     private Properties properties() {

@@ -106,6 +106,7 @@ pub(super) struct Outcome {
     pub(super) counted: u64,
     pub(super) p50_ms: f64,
     pub(super) p99_ms: f64,
+    pub(super) max_ms: f64,
     /// From the call of commit to the record in a consumer's hands, if that was watched.
     pub(super) visible_p50_ms: f64,
     pub(super) visible_p99_ms: f64,
@@ -211,6 +212,7 @@ fn parse(line: &str) -> Option<Outcome> {
         counted: number("counted"),
         p50_ms: ms("p50_us"),
         p99_ms: ms("p99_us"),
+        max_ms: ms("max_us"),
         visible_p50_ms: ms("visible_p50_us"),
         visible_p99_ms: ms("visible_p99_us"),
     })
@@ -299,6 +301,7 @@ mod tests {
             counted: 640,
             p50_ms: 1.9,
             p99_ms: 5.21,
+            max_ms: 0.0,
             visible_p50_ms: 0.0,
             visible_p99_ms: 31.0,
         };

@@ -8,10 +8,12 @@
 //! Nothing here passes or fails by a time: it measures and prints.
 
 mod client;
+mod cluster;
 mod compaction;
 mod disk;
 mod driver;
 mod groups;
+mod hint_filter;
 mod ids;
 mod machine;
 mod nullserver;
@@ -50,6 +52,7 @@ const ROWS: &[u8] = &[
     name = "bench",
     about = "Fencepost beside Apache Kafka on this machine"
 )]
+#[allow(clippy::struct_excessive_bools, reason = "they are flags")]
 pub struct Args {
     /// Rows to measure, separated by commas.
     #[arg(long, value_delimiter = ',', default_values_t = ROWS.to_vec())]
@@ -89,6 +92,12 @@ pub struct Args {
 /// What the benchmark runs as processes of their own.
 #[derive(Debug, Subcommand)]
 pub enum Tool {
+    /// Measures three brokers beside a lone one.
+    Cluster {
+        /// Data in the topic whose leader is killed, in GiB; one measurement for each.
+        #[arg(long, value_delimiter = ',', default_values_t = [1, 10])]
+        gib: Vec<u32>,
+    },
     /// The load generator.
     Loadgen(Box<loadgen::Args>),
     /// A server that acknowledges at once and keeps nothing: what the client alone can do.
@@ -102,6 +111,7 @@ pub enum Tool {
 /// Runs the benchmark or the tool and returns what is to be printed.
 pub fn main(args: Args) -> Result<String> {
     match args.tool {
+        Some(Tool::Cluster { ref gib }) => cluster::measure(&args, gib),
         Some(Tool::Loadgen(load)) => Ok(serde_json::to_string(&loadgen::run(&load)?)?),
         Some(Tool::NullServer { partitions }) => nullserver::serve(partitions),
         None => benchmark(&args),

@@ -38,10 +38,17 @@ pub(crate) async fn check(client: &Client) -> Result<(), Failure> {
             }
             let log = read_log(client, &connection, place, 0).await?;
             let committed = read_log(client, &connection, place, 1).await?;
-            if log.batches.len() != committed.batches.len() {
-                client
-                    .history
-                    .violation("the isolations differ without transactions");
+            let [all, stable] = [&log, &committed].map(|log| {
+                // Not batches: joining files may drop one that compaction has emptied.
+                let offsets = log
+                    .batches
+                    .iter()
+                    .flat_map(|batch| batch.offsets.iter().copied());
+                offsets.collect::<Vec<_>>()
+            });
+            if all != stable {
+                let what = format!("{place:?}: the isolations differ: {all:?}, {stable:?}");
+                client.history.violation(&what);
             }
             against_history(client, place, &log);
             if client.history.failed() {

@@ -46,7 +46,39 @@ pub(crate) enum Trap {
     Pause,
 }
 
+/// A kind of step on files whose path contains some text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Spot {
+    op: StepOp,
+    path: &'static str,
+    /// How many such steps pass first.
+    skip: u64,
+}
+
+impl Spot {
+    /// The path of a rename is its target.
+    pub(crate) const fn at(op: StepOp, path: &'static str) -> Self {
+        Self { op, path, skip: 0 }
+    }
+
+    pub(crate) fn after(self, skip: u64) -> Self {
+        Self { skip, ..self }
+    }
+
+    fn is(&self, step: &Step) -> bool {
+        step.op == self.op
+            && step
+                .to
+                .as_ref()
+                .unwrap_or(&step.path)
+                .as_str()
+                .contains(self.path)
+    }
+}
+
 struct Armed {
+    /// The steps that count; `None` for all.
+    spot: Option<Spot>,
     left: u64,
     trap: Trap,
     sprung: oneshot::Sender<()>,
@@ -63,6 +95,8 @@ struct State {
     replacing: Option<String>,
     /// Nothing fails any more.
     calm: bool,
+    /// Reads of the assignment fail.
+    deaf: bool,
 }
 
 /// One instance's view of the disk.
@@ -97,14 +131,29 @@ impl Disk {
                 tickets: 0,
                 replacing: None,
                 calm: false,
+                deaf: false,
             }),
         })
     }
 
     /// Sets a trap at the `steps`th step from now; completes when it has sprung.
     pub(crate) fn arm(&self, steps: u64, trap: Trap) -> oneshot::Receiver<()> {
+        self.set_trap(None, steps, trap)
+    }
+
+    /// The same at a certain kind of step.
+    pub(crate) fn arm_at(&self, spot: Spot, trap: Trap) -> oneshot::Receiver<()> {
+        self.set_trap(Some(spot), spot.skip + 1, trap)
+    }
+
+    pub(crate) fn set_deaf(&self, deaf: bool) {
+        self.state.lock().deaf = deaf;
+    }
+
+    fn set_trap(&self, spot: Option<Spot>, steps: u64, trap: Trap) -> oneshot::Receiver<()> {
         let (sprung, wait) = oneshot::channel();
         self.state.lock().armed = Some(Armed {
+            spot,
             left: steps,
             trap,
             sprung,
@@ -172,7 +221,7 @@ impl Disk {
     /// Ends every fault.
     pub(crate) fn calm(&self) {
         let mut state = self.state.lock();
-        state.calm = true;
+        (state.calm, state.deaf) = (true, false);
         state.armed = None;
     }
 
@@ -195,7 +244,7 @@ impl Disk {
         };
         self.latency(op).await;
         self.world.note(&format!("{} {name}", self.server));
-        if let Some(Trap::KillBefore | Trap::KillBehind) = self.spring().await {
+        if let Some(Trap::KillBefore | Trap::KillBehind) = self.spring(None).await {
             // Killed: this task is dropped with the others.
             std::future::pending::<()>().await;
         }
@@ -214,7 +263,7 @@ impl Disk {
             ),
         };
         self.world.note(&line);
-        match self.spring().await {
+        match self.spring(Some(step)).await {
             Some(Trap::KillBefore) => return StepOutcome::Stop,
             Some(Trap::KillBehind) => return StepOutcome::StopAfter,
             Some(Trap::Pause) | None => {}
@@ -227,10 +276,16 @@ impl Disk {
     }
 
     /// Counts a step, and springs the trap when its time has come.
-    async fn spring(&self) -> Option<Trap> {
+    async fn spring(&self, step: Option<&Step>) -> Option<Trap> {
         let armed = {
             let mut state = self.state.lock();
             let armed = state.armed.as_mut()?;
+            if armed
+                .spot
+                .is_some_and(|spot| !step.is_some_and(|step| spot.is(step)))
+            {
+                return None;
+            }
             armed.left = armed.left.saturating_sub(1);
             if armed.left > 0 {
                 return None;
@@ -267,6 +322,9 @@ impl Disk {
     }
 
     fn fault(&self, step: &Step) -> StepOutcome {
+        if self.state.lock().deaf && step.path.file_name() == "assignment.json" {
+            return StepOutcome::Fail(StepFault::Io);
+        }
         let rates = self.rates();
         let fault = if self.world.chance(50) {
             StepFault::Io

@@ -85,6 +85,7 @@ struct Inner {
     accepted: BTreeMap<Key, BTreeMap<Generation, i64>>,
     /// The least offset at which each generation began to read.
     begun: BTreeMap<Key, BTreeMap<Generation, i64>>,
+    moves_live: bool,
     /// Heartbeats that were answered well, by member.
     stable: BTreeMap<u32, u64>,
     begins: u64,
@@ -99,6 +100,7 @@ impl Inner {
         let Some(of) = self.sent_in.get(&(key.clone(), offset)).copied() else {
             return Ok(());
         };
+        let of = self.order(of);
         let largest = self.accepted.entry(key.clone()).or_default();
         let largest = largest.entry(of).or_default();
         *largest = offset.max(*largest);
@@ -112,9 +114,15 @@ impl Inner {
         }
     }
 
+    /// Among several brokers a group may move to an older process, so only its number counts.
+    fn order(&self, (server, number): Generation) -> Generation {
+        (if self.moves_live { 0 } else { server }, number)
+    }
+
     /// A generation begins to read. What is wrong with that.
     fn begin(&mut self, key: &Key, by: Generation, at: i64) -> Result<(), String> {
         self.begins += 1;
+        let by = self.order(by);
         let least = self.begun.entry(key.clone()).or_default();
         let least = least.entry(by).or_insert(at);
         *least = at.min(*least);
@@ -137,6 +145,14 @@ fn below(key: &Key, (by, at): (Generation, i64), (of, offset): (Generation, i64)
 pub(crate) struct Ledger(Mutex<Inner>);
 
 impl Ledger {
+    /// `moves_live`: whether groups move between running brokers.
+    pub(crate) fn new(moves_live: bool) -> Self {
+        Self(Mutex::new(Inner {
+            moves_live,
+            ..Inner::default()
+        }))
+    }
+
     /// Heartbeats that were answered well, by member.
     pub(crate) fn stable(&self) -> BTreeMap<u32, u64> {
         self.0.lock().stable.clone()

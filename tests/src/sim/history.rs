@@ -321,6 +321,11 @@ impl History {
         inner.claims.push((shard, event, server));
     }
 
+    /// The instance that last claimed an area.
+    pub(crate) fn owner(&self, area: &str) -> Option<u64> {
+        self.inner.lock().areas.of(area)
+    }
+
     /// An instance did a step on a name of the volume.
     pub(crate) fn step(&self, server: u64, path: &str) {
         self.inner.lock().areas.step(server, path);

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use gateway::boot::{BootConfig, Outside, Running};
+use coordinator::service::cluster::{Membership, Secret};
+use gateway::boot::{BootConfig, Outside, Running, Sharing};
 use parking_lot::Mutex;
 use store_adapter::ids::BrokerId;
 use store_adapter::journal::{
@@ -29,6 +30,7 @@ use super::net::{Network, Server};
 use super::peers::OtherBroker;
 use super::plan::{Mode, Plan};
 use super::store::SlowStore;
+use super::transport::Transport;
 use super::txns::TxnLedger;
 use crate::lone;
 
@@ -70,13 +72,15 @@ pub(crate) enum Role {
     Lone,
     /// One of two, which owns what the assignment gives it.
     Member(BrokerId),
+    /// One of three, which elect their controller.
+    Peer(BrokerId),
 }
 
 impl Role {
     fn broker(self) -> BrokerId {
         match self {
             Self::Lone => BrokerId(0),
-            Self::Member(broker) => broker,
+            Self::Member(broker) | Self::Peer(broker) => broker,
         }
     }
 }
@@ -111,7 +115,7 @@ impl Cluster {
             world: world.clone(),
             net: Network::new(world, &history, plan.net),
             history,
-            ledger: Arc::default(),
+            ledger: Arc::new(Ledger::new(plan.has_peers())),
             txns: Arc::new(TxnLedger::new(&plan)),
             volume: MemoryVolume::new(),
             records: MemoryStore::new(),
@@ -143,7 +147,7 @@ impl Cluster {
         let volume: Arc<dyn Volume> = Arc::new(self.volume.mount(hook, staleness));
         let outside = Outside {
             volume: volume.clone(),
-            host: Arc::new(host(number)),
+            host: Arc::new(host(number, role)),
             identity: self.identity.clone(),
             // Not asked for: the store that starts on is made below.
             index: Arc::new(MemoryIndex::new()),
@@ -168,7 +172,13 @@ impl Cluster {
             config.broker.cleaner.enable = !self.net.is_calm();
             config.broker.cleaner.backoff = Duration::from_millis(self.plan.clean_ms);
         }
-        let boot = Running::start_on(env.clone(), outside, config, store);
+        let boot = Running::join(
+            env.clone(),
+            outside,
+            config,
+            self.sharing(role),
+            Some(store),
+        );
         let (done, outcome) = oneshot::channel();
         let task = Box::pin(async move {
             let outcome = boot.await.map_err(|error| error.to_string());
@@ -183,6 +193,23 @@ impl Cluster {
             env,
             outcome,
         }
+    }
+
+    fn sharing(&self, role: Role) -> Option<Sharing> {
+        let (heartbeat_ms, timeout_ms) = match role {
+            Role::Lone => (1_000, 2_000),
+            Role::Member(_) => return None,
+            // Shorter than the patience of clients, which then hear from a resumed broker.
+            Role::Peer(_) => (200, 700),
+        };
+        let mut membership = Membership::new("simulated", Secret::new([7; 32]));
+        membership.heartbeat_interval = Duration::from_millis(heartbeat_ms);
+        membership.session_timeout = Duration::from_millis(timeout_ms);
+        let transport = Transport {
+            net: self.net.clone(),
+            script: self.plan.trio.clone().unwrap_or_default(),
+        };
+        Some(Sharing::new(membership, Arc::new(transport)))
     }
 
     fn store(
@@ -212,7 +239,7 @@ impl Cluster {
                 let index = match role {
                     Role::Lone => self.local_index(),
                     // What moves away and comes back finds nothing.
-                    Role::Member(_) => Arc::default(),
+                    Role::Member(_) | Role::Peer(_) => Arc::default(),
                 };
                 Arc::new(JournalStore::new(env.clone(), volume, index, config))
             }
@@ -259,7 +286,10 @@ impl Cluster {
             }
         }
         let instance = running.node.instance();
-        self.history.up(booting.number, instance, logs);
+        // That check follows a shard from the start of a process only.
+        if self.plan.trio.is_none() {
+            self.history.up(booting.number, instance, logs);
+        }
         self.world
             .note(&format!("{} is up as instance {instance}", booting.number));
         Ok(Instance {
@@ -334,9 +364,12 @@ fn damage(bytes: &mut [u8], at: u64) {
     }
 }
 
-fn host(number: u64) -> FixedHost {
+fn host(number: u64, role: Role) -> FixedHost {
     FixedHost {
-        name: "simulated".to_owned(),
+        name: match role {
+            Role::Peer(broker) => broker.name(),
+            Role::Lone | Role::Member(_) => "simulated".to_owned(),
+        },
         boot_id: "simulated-boot".to_owned(),
         pid: u32::try_from(number).unwrap_or(u32::MAX),
         start_time: number,
@@ -347,9 +380,10 @@ fn host(number: u64) -> FixedHost {
 fn config(plan: &Plan, role: Role) -> BootConfig {
     let mut config = lone::config();
     config.broker_id = role.broker();
-    if let Role::Member(_) = role {
-        config.assigned = true;
-        config.broker.txn_reap_interval = Duration::from_secs(1);
+    if role != Role::Lone {
+        config.assigned = matches!(role, Role::Member(_));
+        let reap_ms = if config.assigned { 1_000 } else { 100 };
+        config.broker.txn_reap_interval = Duration::from_millis(reap_ms);
         config.broker.txn_reconcile_interval = Duration::from_secs(1);
         config.broker.txn_poll_interval = Duration::from_millis(plan.poll_ms);
     }

@@ -8,6 +8,8 @@
 //! Some seeds have two brokers on one volume (`scenario::pair`): a third party writes the
 //! assignment and moves partitions, transactional ids and groups between them; what one broker
 //! asks of the other goes through `peers`, what it owes it through the marker queue on the volume.
+//! Seeds from [`scenario::TRIO_SEEDS`] on have three brokers with the real controller
+//! (`scenario::trio`).
 
 mod admin;
 mod check;
@@ -25,5 +27,7 @@ mod plan;
 mod producer;
 mod reader;
 pub mod scenario;
+mod script;
 mod store;
+mod transport;
 mod txns;

@@ -73,6 +73,8 @@ struct Servers {
     members: Vec<Server>,
     /// Who took a duty over last; `None` while it is being moved.
     duties: BTreeMap<Duty, Option<u64>>,
+    /// Among three brokers, a duty goes with the claim of its area.
+    areas: BTreeMap<Duty, String>,
     /// The newest instance.
     current: Option<Server>,
     /// An older one that is not dead.
@@ -152,6 +154,7 @@ impl Network {
         servers.current = current;
         servers.older = older;
         servers.members.clear();
+        servers.areas.clear();
     }
 
     /// Says which instances of two brokers clients reach.
@@ -166,6 +169,26 @@ impl Network {
         others.find(|server| server.broker.id() != own).cloned()
     }
 
+    /// The running instance of a broker.
+    pub(crate) fn member(&self, id: BrokerId) -> Option<Server> {
+        let servers = self.servers.lock();
+        servers
+            .members
+            .iter()
+            .find(|server| server.broker.id() == id)
+            .cloned()
+    }
+
+    /// Says which area each duty goes with.
+    pub(crate) fn follow_claims(&self, areas: BTreeMap<Duty, String>) {
+        self.servers.lock().areas = areas;
+    }
+
+    /// Whether even a replaced instance must not return an old offset.
+    pub(crate) fn fences_reads(&self) -> bool {
+        !self.servers.lock().areas.is_empty()
+    }
+
     /// Who has a duty from now on; nobody that is known, while it is being moved.
     pub(crate) fn takes(&self, duty: Duty, server: Option<u64>) {
         self.servers.lock().duties.insert(duty, server);
@@ -174,6 +197,9 @@ impl Network {
     /// Whether nobody has taken a duty over from this instance.
     pub(crate) fn answers_for(&self, server: u64, duty: &Duty) -> bool {
         let servers = self.servers.lock();
+        if let Some(area) = servers.areas.get(duty) {
+            return matches!(duty, Duty::Group(_)) || self.history.owner(area) == Some(server);
+        }
         match servers
             .duties
             .get(duty)
@@ -187,6 +213,9 @@ impl Network {
     /// The instance that has a duty, and from which nobody has taken it over.
     pub(crate) fn holder(&self, duty: &Duty) -> Option<u64> {
         let servers = self.servers.lock();
+        if let Some(area) = servers.areas.get(duty) {
+            return self.history.owner(area);
+        }
         if servers.members.is_empty() {
             return servers.current.as_ref().map(|server| server.number);
         }

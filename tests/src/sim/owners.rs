@@ -20,6 +20,11 @@ struct Owner {
 pub(crate) struct Owners(BTreeMap<String, Owner>);
 
 impl Owners {
+    /// The instance that last named itself the owner of an area.
+    pub(crate) fn of(&self, area: &str) -> Option<u64> {
+        self.0.get(area).map(|owner| owner.server)
+    }
+
     /// An instance did a step on `path`.
     pub(crate) fn step(&mut self, server: u64, path: &str) {
         let inside = path.strip_prefix(OWNERS);

@@ -4,6 +4,8 @@ use gateway::partition::{CompactionRules, RetentionRules};
 
 use super::disk::DiskRates;
 use super::net::NetRates;
+use super::scenario::TRIO_SEEDS;
+use super::script::Script;
 
 /// Where records are kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -157,6 +159,8 @@ pub(crate) struct Plan {
     pub(crate) pair: Vec<PairAct>,
     /// `transaction.poll.interval.ms` of two brokers.
     pub(crate) poll_ms: u64,
+    /// What happens to three brokers.
+    pub(crate) trio: Option<Script>,
 }
 
 /// What a seed is mostly about.
@@ -190,9 +194,40 @@ const THEMES: [(Theme, Mode); 12] = [
 impl Plan {
     /// The plan of a seed.
     pub(crate) fn of(seed: u64) -> Self {
-        let mut rng = fastrand::Rng::with_seed(seed ^ 0x5eed_0fa9_1a40);
+        if TRIO_SEEDS.contains(&seed) {
+            return Self::of_trio(seed);
+        }
         let index = usize::try_from(seed % THEMES.len() as u64).unwrap_or(0);
-        let (theme, mode) = THEMES[index];
+        Self::of_theme(seed, THEMES[index])
+    }
+
+    pub(crate) fn has_peers(&self) -> bool {
+        !self.pair.is_empty() || self.trio.is_some()
+    }
+
+    /// Three brokers. The clients that use one connection get topics of one partition.
+    fn of_trio(seed: u64) -> Self {
+        let mut rng = fastrand::Rng::with_seed(seed ^ 0x7210);
+        let plan = Self::of_theme(seed, (Theme::Mixed, Mode::Journal));
+        Self {
+            shards: 3,
+            topics: vec![1; plan.topics.len()],
+            batches: 200,
+            think_ms: 60,
+            ids: 0,
+            late_epochs: false,
+            retention: None,
+            txn_ids: 3,
+            txns: 40,
+            txn_partitions: 3,
+            poll_ms: [100, 500][rng.usize(0..2)],
+            trio: Some(Script::random(&mut rng)),
+            ..plan
+        }
+    }
+
+    fn of_theme(seed: u64, (theme, mode): (Theme, Mode)) -> Self {
+        let mut rng = fastrand::Rng::with_seed(seed ^ 0x5eed_0fa9_1a40);
         let is = |one: Theme| theme == one;
         let at_times = is(Theme::Mixed) || is(Theme::Pair);
         let troubled = is(Theme::Disk) || (at_times && rng.bool());
@@ -259,6 +294,7 @@ impl Plan {
             clean_ms: 0,
             pair: Vec::new(),
             poll_ms: 0,
+            trio: None,
         };
         if is(Theme::Pair) {
             return plan.of_pair(&mut rng);

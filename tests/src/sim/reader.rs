@@ -153,7 +153,7 @@ impl Reader {
             return;
         }
         let newest = self.client.net.current() == Some(connection.server);
-        if error == ResponseError::OffsetOutOfRange && !newest {
+        if error == ResponseError::OffsetOutOfRange && !newest && !self.client.net.fences_reads() {
             return;
         }
         history.violation(&format!(

@@ -3,6 +3,7 @@
 
 use std::fmt;
 use std::future::Future;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -21,8 +22,13 @@ use super::producer::Producer;
 use super::reader::Reader;
 use super::txns::{self, CommittedReader, Transactor};
 
+#[cfg(test)]
+mod interleavings;
 mod pair;
+mod trio;
 
+/// The seeds that run three brokers.
+pub const TRIO_SEEDS: Range<u64> = 1_000_000..2_000_000;
 /// Scheduling steps of one run.
 const STEPS_MAX: u64 = 5_000_000;
 /// Starts in a row that may fail.
@@ -63,8 +69,11 @@ impl fmt::Display for Report {
 
 /// Runs a seed.
 pub fn run(seed: u64) -> Report {
+    play(seed, Plan::of(seed))
+}
+
+fn play(seed: u64, plan: Plan) -> Report {
     let world = World::new(seed);
-    let plan = Plan::of(seed);
     let described = format!("{plan:?}");
     let node = world.node("director");
     let cluster = Arc::new(Cluster::new(&world, plan));
@@ -111,6 +120,9 @@ impl Director {
     async fn direct(&self) -> Result<(), String> {
         if !self.cluster.plan.pair.is_empty() {
             return self.direct_pair().await;
+        }
+        if let Some(script) = &self.cluster.plan.trio {
+            return self.direct_trio(script).await;
         }
         let mut up = self.first_start().await?;
         let targets = self.lasting_topics().await?;
@@ -526,6 +538,10 @@ impl Director {
         booting.disk.calm();
         let up = self.cluster.booted(booting).await;
         let up = up.map_err(|why| format!("the last start failed: {why:?}"))?;
+        if self.cluster.plan.trio.is_some() {
+            // The other brokers' sessions time out, and this one takes everything over.
+            self.sleep(5_000).await;
+        }
         self.cluster.net.route(Some(up.server()), None);
         let node = self.world().node("verifier");
         check::check(&self.client(node)).await?;

@@ -7,6 +7,8 @@ use tests::sim::scenario;
 const SEEDS: u64 = 300;
 /// Seeds that faults of the log, of its owners and of idempotence are found within.
 const LOG_SEEDS: u64 = 200;
+/// Seeds with three brokers in the long run.
+const TRIO_SEEDS: usize = 30;
 /// Tests that share them: the test runner gives each a thread.
 const PARTS: u64 = 4;
 
@@ -25,7 +27,10 @@ fn run_part(part: u64) {
             failed = format!("FENCEPOST_SIM_SEED: {error}");
             Vec::new()
         }
-        None => (0..SEEDS).filter(|seed| seed % PARTS == part).collect(),
+        None => {
+            let seeds = (0..SEEDS).chain(scenario::TRIO_SEEDS.take(TRIO_SEEDS));
+            seeds.filter(|seed| seed % PARTS == part).collect()
+        }
     };
     for seed in seeds {
         let report = scenario::run(seed);
@@ -64,7 +69,7 @@ fn seeds_hold_part_3() {
 #[test]
 fn the_first_seeds_hold_and_repeat_their_events() {
     // Every kind of plan, see `plan.rs`.
-    for seed in 0..12 {
+    for seed in (0..12).chain(scenario::TRIO_SEEDS.take(1)) {
         let (one, two) = (scenario::run(seed), scenario::run(seed));
         assert!(one.violations.is_empty(), "{one}");
         assert!(

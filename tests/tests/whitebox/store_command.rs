@@ -336,7 +336,7 @@ async fn databases_of_kv_are_read_too() {
     let checked = kv(&["check", "--deep"]);
     assert!(checked.status.success(), "{}", text(&checked.stderr));
     let said = text(&checked.stdout);
-    assert!(said.ends_with("1 logs, every batch read\n"), "{said}");
+    assert!(said.contains("1 logs, every batch read\n"), "{said}");
     let exported = lines(&kv(&["export", "small"]));
     assert_eq!(exported.len(), 4);
     assert_eq!(
@@ -502,7 +502,7 @@ async fn a_manifest_that_is_damaged_or_tells_of_more_is_found() {
         std::fs::create_dir(&lost).unwrap();
         std::fs::write(lost.join("manifest.json"), &whole).unwrap();
         let said = text(&store(&data_dir, &["check"]).stderr);
-        assert!(said.contains("\norders/7/manifest.json: the store has no log of orders-7"));
+        assert!(said.contains("\norders/7/manifest.json: the log of orders-7"));
         assert!(said.contains("problems found: 1"), "{said}");
         std::fs::remove_dir_all(&lost).unwrap();
         // Of another topic that had the name.

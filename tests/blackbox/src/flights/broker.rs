@@ -10,9 +10,9 @@ use anyhow::{bail, ensure};
 use super::input::PARTITIONS;
 use super::wall::{Deadline, LOOK_EVERY, pause};
 use super::watermarks::WatermarkClient;
+use crate::cluster::Cluster;
 use crate::gatewayproc::{Gateway, GatewayOptions};
 use crate::oracle::{KafkaNode, OracleOptions};
-use crate::process::Process;
 
 const START_LIMIT: Duration = Duration::from_mins(4);
 
@@ -21,6 +21,8 @@ const START_LIMIT: Duration = Duration::from_mins(4);
 pub enum Kind {
     /// The gateway.
     Fencepost,
+    /// Three Fencepost brokers. Their outages are in turn a kill, a pause and a rolling restart.
+    Cluster,
     /// A node of Apache Kafka, to prove that the suite expects what Kafka does.
     Kafka,
 }
@@ -34,7 +36,8 @@ impl Kind {
         match std::env::var("FENCEPOST_FLIGHTS_BROKER").as_deref() {
             Err(_) | Ok("fencepost") => Ok(Self::Fencepost),
             Ok("kafka") => Ok(Self::Kafka),
-            Ok(other) => bail!("FENCEPOST_FLIGHTS_BROKER={other}: fencepost and kafka are allowed"),
+            Ok("cluster") => Ok(Self::Cluster),
+            Ok(other) => bail!("FENCEPOST_FLIGHTS_BROKER={other}: use fencepost, cluster or kafka"),
         }
     }
 }
@@ -49,6 +52,8 @@ pub struct Broker {
 #[derive(Debug)]
 enum Node {
     Fencepost(Gateway),
+    /// With the number of outages so far.
+    Cluster(Cluster, usize),
     Kafka(KafkaNode),
 }
 
@@ -66,18 +71,22 @@ impl Broker {
     /// # Errors
     /// As there.
     pub fn start_with(kind: Kind, dir: &Path, settings: &[(&str, &str)]) -> anyhow::Result<Self> {
-        let partitions = format!("num.partitions={PARTITIONS}");
+        let mut overrides = vec![format!("num.partitions={PARTITIONS}")];
+        overrides.extend(settings.iter().map(|(key, value)| format!("{key}={value}")));
+        let options = GatewayOptions {
+            overrides,
+            ..GatewayOptions::default()
+        };
         let (node, address) = match kind {
             Kind::Fencepost => {
-                let mut overrides = vec![partitions];
-                overrides.extend(settings.iter().map(|(key, value)| format!("{key}={value}")));
-                let options = GatewayOptions {
-                    overrides,
-                    ..GatewayOptions::default()
-                };
                 let gateway = Gateway::start(&dir.join("data"), &options)?;
                 let address = gateway.address().parse()?;
                 (Node::Fencepost(gateway), address)
+            }
+            Kind::Cluster => {
+                let cluster = Cluster::start(&dir.join("data"), |_| options.clone())?;
+                let address = cluster.bootstrap().parse()?;
+                (Node::Cluster(cluster, 0), address)
             }
             Kind::Kafka => {
                 let options = OracleOptions {
@@ -95,7 +104,9 @@ impl Broker {
             }
         };
         let broker = Self { node, address };
-        broker.await_answer()?;
+        if kind != Kind::Cluster {
+            broker.await_answer()?;
+        }
         Ok(broker)
     }
 
@@ -103,6 +114,7 @@ impl Broker {
     pub fn kind(&self) -> Kind {
         match self.node {
             Node::Fencepost(_) => Kind::Fencepost,
+            Node::Cluster(..) => Kind::Cluster,
             Node::Kafka(_) => Kind::Kafka,
         }
     }
@@ -117,10 +129,24 @@ impl Broker {
     /// # Errors
     /// If it had ended on its own before: a broker must survive its load.
     pub fn kill(&mut self) -> anyhow::Result<()> {
-        if !self.process().is_running()? {
+        let process = match &mut self.node {
+            Node::Fencepost(gateway) => gateway.process(),
+            Node::Kafka(node) => node.process(),
+            Node::Cluster(cluster, outages) => {
+                // The controller and a follower are struck in turn.
+                let id = (cluster.controller()? + *outages % 2) % 3;
+                *outages += 1;
+                return match *outages % 3 {
+                    1 => cluster.kill(id),
+                    2 => cluster.pause(id),
+                    _ => cluster.roll(),
+                };
+            }
+        };
+        if !process.is_running()? {
             bail!("the broker ended by itself\n{}", self.log_tail()?);
         }
-        self.process().kill()
+        process.kill()
     }
 
     /// Starts the killed broker again and waits until it serves.
@@ -134,19 +160,12 @@ impl Broker {
                 let (told, serves) = (self.address.to_string(), gateway.address());
                 ensure!(told == serves, "told to serve {told}, serves {serves}");
             }
+            Node::Cluster(cluster, _) => return cluster.await_takeover().and(cluster.heal()),
             Node::Kafka(node) => node.restart()?,
         }
         self.await_answer()
     }
 
-    fn process(&mut self) -> &mut Process {
-        match &mut self.node {
-            Node::Fencepost(gateway) => gateway.process(),
-            Node::Kafka(node) => node.process(),
-        }
-    }
-
-    /// The broker answers requests about a topic; it need not know it.
     fn await_answer(&self) -> anyhow::Result<()> {
         let deadline = Deadline::after(START_LIMIT);
         let mut probe = WatermarkClient::new(self.address, "probe");
@@ -163,6 +182,7 @@ impl Broker {
     pub fn log(&self) -> anyhow::Result<String> {
         match &self.node {
             Node::Fencepost(gateway) => gateway.log(),
+            Node::Cluster(cluster, _) => cluster.brokers[0].log(),
             Node::Kafka(node) => node.log(),
         }
     }

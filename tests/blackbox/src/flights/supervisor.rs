@@ -6,6 +6,7 @@ use anyhow::Context as _;
 use tokio::runtime::Runtime;
 
 use super::wall::{Deadline, LOOK_EVERY, pause};
+use crate::raw::route::{self, Duty};
 use crate::raw::{RawClient, group};
 
 /// A connection with the runtime that it lives on; none after a kill, until it is needed.
@@ -47,7 +48,7 @@ impl Supervisor {
             let asked = self.runtime.block_on(async {
                 let mut client = match client {
                     Some(client) => client,
-                    None => RawClient::connect(address).await?,
+                    None => route::connect(&address.to_string(), Duty::Group(group)).await?,
                 };
                 let offsets = group::committed(&mut client, group, topic, partitions).await?;
                 anyhow::Ok((client, offsets))

@@ -1,6 +1,7 @@
 //! All clients at once on one broker: each moves the same records to a topic of its own, while it
 //! and the broker are killed.
 
+use std::io::Write as _;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
@@ -12,9 +13,12 @@ use super::Client;
 use super::client::{Pipe, Way};
 use super::reader::{Reader, lines};
 use crate::flights::broker::{Broker, Kind};
+use crate::flights::child::{Running, Streams};
+use crate::flights::clients::{Client as Writer, Target};
 use crate::flights::input::{Flights, PARTITIONS};
 use crate::flights::supervisor::Supervisor;
 use crate::flights::wall::{Deadline, LOOK_EVERY, pause};
+use crate::gatewayproc::binary;
 use crate::process::cache_dir;
 use crate::raw::batch::{BatchSpec, Record};
 use crate::raw::{RawClient, group, ops};
@@ -22,6 +26,8 @@ use crate::raw::{RawClient, group, ops};
 const INPUT: &str = "flights";
 /// Records of one batch of the input.
 const CHUNK: usize = 500;
+/// Records that a paced input gets at a time.
+const FEED_LINES: u32 = 20;
 /// How long a run may take for every so many records, begun.
 const LIMIT: Duration = Duration::from_mins(8);
 const LIMIT_RECORDS: usize = 20_000;
@@ -43,6 +49,8 @@ pub struct Scenario {
     pub version: u8,
     /// Decides the moments.
     pub seed: u64,
+    /// Spreads the input over this time. With zero, all of it is there from the start.
+    pub lasting: Duration,
 }
 
 /// What a good run did.
@@ -66,7 +74,7 @@ pub fn run(kind: Kind, scenario: Scenario, dir: &Path) -> anyhow::Result<Report>
         ("group.initial.rebalance.delay.ms", "100"),
         ("log.retention.ms", "-1"),
     ];
-    if kind == Kind::Fencepost {
+    if kind != Kind::Kafka {
         settings.push(("transaction.version", &version));
     }
     let broker = Broker::start_with(kind, dir, &settings)?;
@@ -79,11 +87,14 @@ pub fn run(kind: Kind, scenario: Scenario, dir: &Path) -> anyhow::Result<Report>
         pipes: Vec::new(),
         readers: Vec::new(),
         rng: fastrand::Rng::with_seed(scenario.seed),
-        deadline: Deadline::after(LIMIT * limits),
+        deadline: Deadline::after(LIMIT * limits + scenario.lasting),
         dir,
     };
     run.prepare(&values)?;
+    let feed = (!scenario.lasting.is_zero()).then(|| run.feed(&values));
+    let feed = feed.transpose()?;
     run.play()?;
+    drop(feed);
     run.finish(&values)
 }
 
@@ -114,13 +125,24 @@ impl Run<'_> {
     fn prepare(&mut self, values: &[&[u8]]) -> anyhow::Result<()> {
         let address = self.broker.address();
         let partitions = i32::try_from(PARTITIONS)?;
-        let (clients, ends) = (self.scenario.clients, &mut self.ends);
+        let (
+            Scenario {
+                clients, lasting, ..
+            },
+            ends,
+        ) = (self.scenario, &mut self.ends);
         let client = self.supervisor.runtime.block_on(async {
             let mut client = RawClient::connect(address).await?;
             ops::create_topic(&mut client, INPUT, partitions, &[]).await?;
             for one in clients {
                 ops::create_topic(&mut client, &output(*one), partitions, &[]).await?;
-                group::await_coordinator(&mut client, one.name()).await?;
+                if lasting.is_zero() {
+                    group::await_coordinator(&mut client, one.name()).await?;
+                }
+            }
+            if !lasting.is_zero() {
+                *ends = [i64::MAX; PARTITIONS];
+                return Ok(client);
             }
             for (number, chunk) in values.chunks(CHUNK).enumerate() {
                 let partition = number % PARTITIONS;
@@ -147,6 +169,28 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Writes the input at a steady pace, through an idempotent producer.
+    fn feed(&self, values: &[&[u8]]) -> anyhow::Result<Running> {
+        let command = Writer::Kcat.writer(Target {
+            broker: self.broker.address(),
+            topic: INPUT,
+        })?;
+        let mut writer = Running::start("feed", command, Streams::Fed, self.dir)?;
+        let line =
+            |(n, value): (usize, &&[u8])| [format!("{n}\t").as_bytes(), value, b"\n"].concat();
+        let lines: Vec<Vec<u8>> = values.iter().enumerate().map(line).collect();
+        let step = self.scenario.lasting * FEED_LINES / u32::try_from(lines.len())?;
+        let mut stdin = writer.take_stdin()?;
+        std::thread::spawn(move || {
+            for some in lines.chunks(FEED_LINES as usize) {
+                stdin.write_all(&some.concat())?;
+                pause(step);
+            }
+            std::io::Result::Ok(())
+        });
+        Ok(writer)
+    }
+
     fn plan(&mut self) -> Vec<(usize, Event)> {
         let reach = self.scenario.records * self.scenario.clients.len() * 9 / 10;
         let kinds = [
@@ -165,8 +209,7 @@ impl Run<'_> {
 
     fn play(&mut self) -> anyhow::Result<()> {
         let mut events = self.plan().into_iter().peekable();
-        let all: i64 = self.ends.iter().sum();
-        let all = usize::try_from(all)? * self.pipes.len();
+        let all = self.scenario.records * self.pipes.len();
         loop {
             self.sample()?;
             let committed = self.pipes.iter().flat_map(|pipe| &pipe.committed);
@@ -259,8 +302,27 @@ impl Run<'_> {
             let (committed, aborted) = said(self.dir, name)?;
             clients.push((name, committed, aborted, pipe.ended));
         }
-        self.broker.kill()?;
+        if self.broker.kind() == Kind::Cluster {
+            self.every_transaction_ends()?;
+        } else {
+            self.broker.kill()?;
+        }
         Ok(Report { clients })
+    }
+
+    fn every_transaction_ends(&self) -> anyhow::Result<()> {
+        loop {
+            let mut list = Command::new(binary()?);
+            let listed = list.args(["txn", "list", "-b", &self.broker.address().to_string()]);
+            let listed = String::from_utf8(listed.output()?.stdout)?;
+            let is_ended = |row: &&str| row.contains("Complete") || row.contains("Empty");
+            if listed.lines().filter(is_ended).count() == self.pipes.len() {
+                return Ok(());
+            }
+            self.deadline
+                .check(&format!("the end of every transaction: {listed}"))?;
+            pause(LOOK_EVERY * 100);
+        }
     }
 }
 

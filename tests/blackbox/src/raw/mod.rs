@@ -10,6 +10,7 @@ mod codec;
 pub mod fetch;
 pub mod group;
 pub mod ops;
+pub mod route;
 pub mod txn;
 
 use std::time::Duration;

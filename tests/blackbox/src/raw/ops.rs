@@ -123,6 +123,10 @@ pub async fn await_topic(
             .first()
             .is_some_and(|topic| has_leaders(topic, partitions))
         {
+            // A Fencepost cluster acknowledges a new topic when all its brokers serve it.
+            if response.brokers.len() > 1 {
+                return Ok(response);
+            }
             match list_offsets(client, name, partitions, LATEST).await {
                 Ok(_) => return Ok(response),
                 Err(e) => last = e.to_string(),

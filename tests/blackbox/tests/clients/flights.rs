@@ -22,6 +22,7 @@ fn pass(writer: Client, reader: Client) -> anyhow::Result<()> {
     let kills = match kind {
         Kind::Fencepost => KILLS_PER_WRITER,
         Kind::Kafka => 2,
+        Kind::Cluster => bail!("these tests need a single broker"),
     };
     let seed = blackbox::kill_seed()?;
     let scenario = Scenario {

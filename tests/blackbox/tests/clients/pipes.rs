@@ -6,6 +6,8 @@
 //! transaction). `FENCEPOST_FLIGHTS_SEED` and `FENCEPOST_FLIGHTS_BROKER` are as in the suite
 //! `flights`.
 
+use std::time::Duration;
+
 use anyhow::bail;
 use blackbox::flights::broker::Kind;
 use blackbox::pipes::Client;
@@ -15,7 +17,9 @@ use blackbox::{env_number, kill_seed};
 fn pass(version: u8) -> anyhow::Result<()> {
     let kind = Kind::from_env()?;
     let kills = match kind {
-        Kind::Fencepost => usize::try_from(env_number("FENCEPOST_PIPES_KILLS", 6)?)?,
+        Kind::Fencepost | Kind::Cluster => {
+            usize::try_from(env_number("FENCEPOST_PIPES_KILLS", 6)?)?
+        }
         Kind::Kafka => 1,
     };
     let scenario = Scenario {
@@ -25,6 +29,7 @@ fn pass(version: u8) -> anyhow::Result<()> {
         client_kills: 2 * kills,
         version,
         seed: kill_seed()?,
+        lasting: Duration::ZERO,
     };
     play(kind, scenario)
 }
@@ -61,6 +66,42 @@ fn librdkafka_and_java_through_a_kill() -> anyhow::Result<()> {
         client_kills: 1,
         version: 2,
         seed: kill_seed()?,
+        lasting: Duration::ZERO,
     };
     play(Kind::from_env()?, scenario)
+}
+
+/// One outage of a broker every 15 seconds, and half as many of clients.
+fn on_three_brokers(clients: &'static [Client], version: u8, seconds: u16) -> anyhow::Result<()> {
+    let outages = usize::from(seconds / 15);
+    let scenario = Scenario {
+        clients,
+        records: usize::from(seconds) * 200,
+        broker_kills: outages,
+        client_kills: outages / 2,
+        version,
+        seed: kill_seed()?,
+        lasting: Duration::from_secs(seconds.into()),
+    };
+    play(Kind::Cluster, scenario)
+}
+
+const THREE: &[Client] = &[Client::Librdkafka, Client::Java, Client::FranzGo];
+
+#[test]
+#[ignore = "stage exactly-once: needs librdkafka and a JVM"]
+fn three_brokers_through_a_kill_a_pause_and_a_rolling_restart() -> anyhow::Result<()> {
+    on_three_brokers(&THREE[..2], 2, 45)
+}
+
+#[test]
+#[ignore = "stage cluster: takes ten minutes"]
+fn three_brokers_for_ten_minutes_with_version_1() -> anyhow::Result<()> {
+    on_three_brokers(THREE, 1, 600)
+}
+
+#[test]
+#[ignore = "stage cluster: takes ten minutes"]
+fn three_brokers_for_ten_minutes_with_version_2() -> anyhow::Result<()> {
+    on_three_brokers(THREE, 2, 600)
 }

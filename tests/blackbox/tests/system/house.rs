@@ -17,13 +17,12 @@ fn instruction(text: &str, name: &str) -> Vec<String> {
     serde_json::from_str(line[name.len()..].trim()).unwrap()
 }
 
-/// The one service of the compose file.
-fn compose_service() -> serde_json::Value {
+fn compose_service(name: &str) -> serde_json::Value {
     let text = fs::read_to_string(repository().join("docker-compose.yml")).unwrap();
     let mut file: serde_json::Value = serde_saphyr::from_str(&text).unwrap();
     let services = file["services"].as_object_mut().unwrap();
-    assert_eq!(services.len(), 1, "each has a command line to be run");
-    services.remove("fencepost").unwrap()
+    assert_eq!(services.len(), 4, "each has a command line to be run");
+    services.remove(name).unwrap()
 }
 
 struct Stop(Child);
@@ -37,13 +36,19 @@ impl Drop for Stop {
 
 /// Runs a command line with this machine's addresses and directories; it must become ready.
 fn serves(command: &[String], data: &Path) {
+    drop(start(command, &[], data));
+}
+
+/// Also returns its admin address.
+fn start(command: &[String], env: &[(String, String)], data: &Path) -> (Stop, String) {
     let token = data.with_extension("token");
     fs::write(&token, "0123456789abcdef\n").unwrap();
     let mut arguments = Vec::new();
     for argument in command {
         arguments.push(match argument.as_str() {
             "/var/lib/fencepost" => data.to_string_lossy().into_owned(),
-            "/run/token" => token.to_string_lossy().into_owned(),
+            "/tmp/index" => data.with_extension("index").to_string_lossy().into_owned(),
+            "/run/token" | "/run/secrets/admin-token" => token.to_string_lossy().into_owned(),
             other => other
                 .replace("0.0.0.0:9092", "127.0.0.1:0")
                 .replace("0.0.0.0:19092", "127.0.0.1:0")
@@ -57,12 +62,13 @@ fn serves(command: &[String], data: &Path) {
     arguments.push("--print-addresses".to_owned());
     let mut child = Command::new(binary().unwrap())
         .args(&arguments)
+        .envs(env.iter().cloned())
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
     let stdout = child.stdout.take().unwrap();
-    let _stop = Stop(child);
+    let stop = Stop(child);
     let mut line = String::new();
     BufReader::new(stdout).read_line(&mut line).unwrap();
     let addresses: serde_json::Value = serde_json::from_str(&line)
@@ -73,6 +79,96 @@ fn serves(command: &[String], data: &Path) {
             .is_some_and(|address| address.contains(':')),
         "{line}"
     );
+    (stop, addresses["admin"].as_str().unwrap().to_owned())
+}
+
+#[test]
+fn the_compose_cluster_forms() {
+    let data = tempfile::tempdir().unwrap();
+    let brokers = [0, 1, 2].map(|id| {
+        let mut service = compose_service(&format!("broker-{id}"));
+        let command: Vec<String> = serde_json::from_value(service["command"].take()).unwrap();
+        let env = service["environment"]
+            .as_object()
+            .unwrap()
+            .iter()
+            .map(|(key, value)| {
+                let value = value
+                    .as_str()
+                    .unwrap()
+                    .replace("0.0.0.0:9092", "127.0.0.1:0");
+                (key.clone(), value.replace("0.0.0.0:19092", "127.0.0.1:0"))
+            });
+        start(
+            &command,
+            &env.collect::<Vec<_>>(),
+            &data.path().join("data"),
+        )
+    });
+    let token = [("Authorization", "Bearer 0123456789abcdef")];
+    let cluster = blackbox::http::call(&brokers[2].1, "GET", "/api/v1/cluster", None, &token);
+    let members = cluster.unwrap().json()["members"].take();
+    assert_eq!(
+        members[1]["listeners"]["INSIDE"], "broker-1:19092",
+        "{members}"
+    );
+    assert_eq!(members[2]["listeners"]["PLAINTEXT"], "localhost:9095");
+}
+
+#[test]
+fn the_cluster_script_runs_three_brokers_until_it_is_stopped() {
+    let data = tempfile::tempdir().unwrap();
+    let ports = blackbox::process::free_ports(6).unwrap();
+    let first = ports[0].number();
+    let mut command = Command::new(repository().join("scripts/cluster.sh"));
+    command
+        .arg(data.path().join("data"))
+        .env("FENCEPOST_BIN", binary().unwrap());
+    command
+        .env("KAFKA_PORT", first.to_string())
+        .env("ADMIN_PORT", (first + 3).to_string());
+    let mut child = command
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
+    let lines = BufReader::new(child.stdout.take().unwrap()).lines();
+    let mut script = blackbox::process::Process::new(child);
+    let started = lines.take(3).count();
+    let cluster = blackbox::http::get(&format!("127.0.0.1:{}", first + 5), "/api/v1/cluster");
+    assert!(script.terminate().unwrap().success());
+    assert_eq!(started, 3);
+    assert_eq!(
+        cluster.unwrap().json()["members"].as_array().unwrap().len(),
+        3
+    );
+    assert!(std::net::TcpStream::connect(("127.0.0.1", first)).is_err());
+}
+
+#[test]
+fn volume_check_passes_a_local_directory_and_fails_two_unrelated_ones() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    for (other, code, row) in [(0, 0, "replace ok"), (1, 1, "replace failed")] {
+        let mut check = Command::new(binary().unwrap());
+        check
+            .args(["volume", "check", "--data-dir"])
+            .arg(dirs[0].path());
+        let output = check
+            .arg("--other-mount")
+            .arg(dirs[other].path())
+            .output()
+            .unwrap();
+        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert_eq!(output.status.code(), Some(code), "{said}");
+        assert!(
+            said.split_whitespace()
+                .collect::<Vec<_>>()
+                .join(" ")
+                .contains(row),
+            "{said}"
+        );
+        assert_eq!(fs::read_dir(dirs[0].path()).unwrap().count(), 0);
+    }
 }
 
 #[test]
@@ -143,7 +239,7 @@ fn the_manuals_containers_serve() {
 
 #[test]
 fn the_compose_command_serves() {
-    let service = compose_service();
+    let service = compose_service("fencepost");
     let command: Vec<String> = serde_json::from_value(service["command"].clone()).unwrap();
     assert_eq!(command[0], "serve", "{command:?}");
     let data = tempfile::tempdir().unwrap();

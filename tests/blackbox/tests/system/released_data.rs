@@ -39,7 +39,11 @@ fn read(gateway: &Gateway, arguments: &str) -> String {
 }
 
 async fn opens_whole(archive: &str, store: &str) {
-    let (mut gateway, _dir) = open(archive, store);
+    let (gateway, _dir) = open(archive, store);
+    is_whole(gateway).await;
+}
+
+async fn is_whole(mut gateway: Gateway) {
     assert_eq!(read(&gateway, "orders -p 0"), "0:a=plain,1:b=committed,");
     assert_eq!(
         read(&gateway, "orders -p 0 --isolation read_uncommitted"),
@@ -98,4 +102,19 @@ async fn the_journal_of_5ce46b4() {
 #[tokio::test]
 async fn layout_kv_of_5ce46b4() {
     opens_whole("5ce46b4/kv.tar.gz", "sled:?layout=kv").await;
+}
+
+#[tokio::test]
+async fn a_released_volume_grows_into_a_cluster() {
+    let (mut first, dir) = open("5ce46b4/journal.tar.gz", "sled:");
+    let mut options = first.options().clone();
+    options.args = ["--broker-id", "1"].map(str::to_owned).into();
+    let second = Gateway::start(&dir.path().join("data"), &options).unwrap();
+    assert!(first.stop().unwrap().success());
+    is_whole(second).await;
+}
+
+#[tokio::test]
+async fn volume_format_2() {
+    opens_whole("volume-2/journal.tar.gz", "sled:").await;
 }

@@ -147,7 +147,7 @@ pub(crate) const KNOWN_DIFFERENCES: &[(&str, &str)] = &[
     (
         "replication-factor",
         "CreateTopics accepts any replication factor, because replication is left to the store. \
-         The topic reports one replica, or the number set by `virtual.replicas`. Kafka returns \
+         The topic reports up to three live brokers, or `virtual.replicas`. Kafka returns \
          INVALID_REPLICATION_FACTOR (38) if the factor is 0 or exceeds the number of brokers.",
     ),
     (

@@ -11,6 +11,7 @@ mod admin_tools;
 mod apis;
 mod bodies;
 mod broker_configs;
+mod brokers;
 mod cluster;
 mod command;
 mod compaction;

@@ -198,12 +198,12 @@ impl Director {
     }
 
     /// The transactional ids.
-    fn ids(&self) -> impl Iterator<Item = String> + use<> {
+    pub(super) fn ids(&self) -> impl Iterator<Item = String> + use<> {
         (0..self.cluster.plan.txn_ids).map(txns::name)
     }
 
     /// The groups: one of each transactional id, and those of other clients.
-    fn groups(&self) -> impl Iterator<Item = String> + use<> {
+    pub(super) fn groups(&self) -> impl Iterator<Item = String> + use<> {
         let committed = (0..self.cluster.plan.committers).map(groups::simple);
         let shared = (self.cluster.plan.members > 0).then(|| groups::SHARED_GROUP.to_owned());
         self.ids().chain(committed).chain(shared)
@@ -377,7 +377,7 @@ impl Director {
                 self.restart(pair).await?;
             }
         }
-        self.decided(pair).await?;
+        self.decided(&pair.up, &pair.on).await?;
         self.members_are_well().await?;
         self.world().kill(self.clients);
         Ok(())
@@ -394,21 +394,21 @@ impl Director {
         Ok(())
     }
 
-    /// Between the two brokers alone everything is decided in the end.
-    async fn decided(&self, pair: &Pair) -> Result<(), String> {
+    /// Between the brokers alone everything is decided in the end.
+    pub(super) async fn decided(&self, up: &[Option<Instance>], on: &Target) -> Result<(), String> {
         let mut open = BTreeMap::new();
         for _ in 0..TRIES {
             open.clear();
-            for (number, up) in (0..).zip(&pair.up) {
+            for (number, up) in (0..).zip(up) {
                 let Some(up) = up else { continue };
-                open.insert(number, undecided(up, &pair.on));
+                open.insert(number, undecided(up, on));
             }
             if open.values().all(Vec::is_empty) || self.cluster.history.failed() {
                 return Ok(());
             }
             self.sleep(100).await;
         }
-        Err(format!("two brokers never decide {open:?}"))
+        Err(format!("the brokers never decide {open:?}"))
     }
 }
 

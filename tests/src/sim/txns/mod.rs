@@ -83,7 +83,7 @@ impl TxnLedger {
     pub(crate) fn new(plan: &Plan) -> Self {
         Self {
             inner: Mutex::default(),
-            queues: !plan.pair.is_empty(),
+            queues: plan.has_peers(),
         }
     }
 

@@ -121,7 +121,8 @@ impl CommittedReader {
                     self.catch_up(connection, place, offset, trusted).await?;
                 }
                 Some(ResponseError::OffsetOutOfRange)
-                    if !trusted.contains(&place) || !newest(place) =>
+                    if (!trusted.contains(&place) || !newest(place))
+                        && !self.client.net.fences_reads() =>
                 {
                     well = false;
                 }

@@ -270,9 +270,12 @@ const OWN_KEYS: &[&str] = &[
     // These two are internal to Kafka, which does not show them.
     "log.initial.task.delay.ms",
     "producer.id.expiration.check.interval.ms",
+    "peer.advertised",
+    "peer.listen",
     "queued.max.response.bytes",
     "shutdown.drain.ms",
     "store",
+    "store.shards",
     "transaction.poll.interval.ms",
     "transaction.reconcile.interval.ms",
     "transaction.version",

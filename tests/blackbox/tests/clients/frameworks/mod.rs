@@ -21,6 +21,7 @@ use blackbox::pipes::scenario::committed;
 use blackbox::raw::RawClient;
 use blackbox::raw::batch::{BatchSpec, Record};
 use blackbox::raw::ops;
+use blackbox::raw::route::{self, Duty};
 use tokio::runtime::Runtime;
 
 /// How long anything that can be seen may take. A worker whose predecessor was killed waits for
@@ -39,13 +40,16 @@ struct Scene<'a> {
 
 impl<'a> Scene<'a> {
     fn start(dir: &'a Path, settings: &[(&str, &str)]) -> anyhow::Result<Self> {
-        let kind = Kind::from_env()?;
+        Self::start_on(Kind::from_env()?, dir, settings)
+    }
+
+    fn start_on(kind: Kind, dir: &'a Path, settings: &[(&str, &str)]) -> anyhow::Result<Self> {
         let seed = blackbox::kill_seed()?;
         let kills = std::env::var("FRAMEWORKS_KILLS");
         let kills = kills.map_or(Ok(2), |kills| kills.parse())?;
         println!("FENCEPOST_FLIGHTS_SEED={seed}, files in {}", dir.display());
         let settings = match kind {
-            Kind::Fencepost => settings,
+            Kind::Fencepost | Kind::Cluster => settings,
             Kind::Kafka => &[],
         };
         Ok(Self {
@@ -78,11 +82,19 @@ impl<'a> Scene<'a> {
             records: values.iter().cloned().map(Record::value).collect(),
             ..BatchSpec::default()
         };
-        let code = self.runtime.block_on(async {
-            let mut client = RawClient::connect(&address).await?;
-            let answer = ops::produce(&mut client, topic, partition, spec.build()).await?;
-            anyhow::Ok(answer.error_code)
-        })?;
+        let produce = async {
+            loop {
+                let mut client =
+                    route::connect(&address, Duty::Partition(topic, partition)).await?;
+                let answer = ops::produce(&mut client, topic, partition, spec.build()).await?;
+                // A leader that has not opened the partition yet has appended nothing.
+                if answer.error_code != 6 {
+                    return anyhow::Ok(answer.error_code);
+                }
+                pause(PACE);
+            }
+        };
+        let code = self.runtime.block_on(produce)?;
         ensure!(code == 0, "{topic}-{partition}: {code}");
         Ok(())
     }

@@ -2,10 +2,12 @@
 //! on from is the changelog alone.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::time::Duration;
 
 use anyhow::ensure;
+use blackbox::flights::broker::Kind;
 use blackbox::flights::child::{Running, Streams, java_from, with};
+use blackbox::flights::wall::Deadline;
 use blackbox::process::cache_dir;
 
 use super::{Scene, some};
@@ -45,11 +47,15 @@ fn feed(scene: &mut Scene<'_>, all: &mut BTreeMap<String, u64>) -> anyhow::Resul
     Ok(())
 }
 
-fn count(dir: &Path) -> anyhow::Result<()> {
+/// Goes on with further rounds until `lasting` is over.
+fn count(kind: Kind, version: &str, lasting: Duration) -> anyhow::Result<()> {
+    let dir = tempfile::Builder::new().prefix("streams-").tempdir()?;
     // Compaction goes after every few rounds, in files as small as they may be.
-    let mut scene = Scene::start(
-        dir,
+    let mut scene = Scene::start_on(
+        kind,
+        dir.path(),
         &[
+            ("transaction.version", version),
             ("group.initial.rebalance.delay.ms", "100"),
             ("log.cleaner.backoff.ms", "200"),
             ("log.cleaner.min.cleanable.ratio", "0"),
@@ -62,7 +68,8 @@ fn count(dir: &Path) -> anyhow::Result<()> {
     let mut expected = BTreeMap::new();
     let mut total = 0;
     let mut program = counter(&scene, 0)?;
-    for life in 1..=scene.kills {
+    let (kills, clock) = (scene.kills, Deadline::after(lasting));
+    for life in (1..).take_while(|life| *life <= kills || clock.elapsed() < lasting) {
         feed(&mut scene, &mut expected)?;
         let round = ROUND * usize::try_from(PARTITIONS)?;
         let moment = total + some(&mut scene.dice, round / 2);
@@ -94,6 +101,17 @@ fn count(dir: &Path) -> anyhow::Result<()> {
 #[test]
 #[ignore = "stage frameworks: needs a JVM"]
 fn streams_count_exactly_once() -> anyhow::Result<()> {
-    let dir = tempfile::Builder::new().prefix("streams-").tempdir()?;
-    count(dir.path())
+    count(Kind::from_env()?, "2", Duration::ZERO)
+}
+
+#[test]
+#[ignore = "stage cluster: takes ten minutes"]
+fn three_brokers_for_ten_minutes_with_version_1() -> anyhow::Result<()> {
+    count(Kind::Cluster, "1", Duration::from_mins(10))
+}
+
+#[test]
+#[ignore = "stage cluster: takes ten minutes"]
+fn three_brokers_for_ten_minutes_with_version_2() -> anyhow::Result<()> {
+    count(Kind::Cluster, "2", Duration::from_mins(10))
 }

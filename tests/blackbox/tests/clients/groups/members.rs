@@ -21,7 +21,7 @@ const KILLS: usize = 6;
 fn pass(clients: &'static [Client], kills: usize) -> anyhow::Result<()> {
     let kind = Kind::from_env()?;
     let kills = match kind {
-        Kind::Fencepost => kills,
+        Kind::Fencepost | Kind::Cluster => kills,
         Kind::Kafka => 2,
     };
     let seed = blackbox::kill_seed()?;

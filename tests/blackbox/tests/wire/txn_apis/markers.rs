@@ -15,7 +15,7 @@ use super::{Session, add, await_state, begin, connect, describe, end};
 use crate::kit::{P, Target, differs, on_kafka, produce_request, skipped_on_kafka};
 
 /// Codes of partitions of one topic.
-async fn abort(
+pub(crate) async fn abort(
     client: &mut RawClient,
     session: Session,
     topic: &str,

@@ -5,7 +5,7 @@ mod ending;
 mod exhausted;
 mod features;
 mod inspecting;
-mod markers;
+pub(crate) mod markers;
 mod sessions;
 mod staging;
 mod time;

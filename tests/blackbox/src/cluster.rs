@@ -1,0 +1,168 @@
+//! Three `fencepost` processes on one data directory. They share one log file.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use rustix::process::Signal;
+use serde_json::Value;
+
+use crate::flights::child::tail;
+use crate::gatewayproc::{Gateway, GatewayOptions};
+use crate::http;
+use crate::wallclock::poll_until;
+
+/// The brokers, by id.
+#[derive(Debug)]
+pub struct Cluster {
+    /// Also those that are dead or paused.
+    pub brokers: Vec<Gateway>,
+    /// Those that are dead or paused.
+    away: BTreeSet<usize>,
+}
+
+impl Cluster {
+    /// Starts the brokers, and waits until each has its share of the work.
+    pub fn start(data_dir: &Path, options: impl Fn(usize) -> GatewayOptions) -> Result<Self> {
+        let start = |id: usize| {
+            let mut options = options(id);
+            options
+                .args
+                .extend(["--broker-id".to_owned(), id.to_string()]);
+            Gateway::start(data_dir, &options)
+        };
+        let cluster = Self {
+            brokers: (0..3).map(start).collect::<Result<_>>()?,
+            away: BTreeSet::new(),
+        };
+        cluster.await_balance()?;
+        Ok(cluster)
+    }
+
+    /// The brokers that are neither dead nor paused.
+    pub fn running(&self) -> impl Iterator<Item = &Gateway> {
+        let all = self.brokers.iter().enumerate();
+        all.filter_map(|(id, broker)| (!self.away.contains(&id)).then_some(broker))
+    }
+
+    /// The address of a running broker.
+    pub fn bootstrap(&self) -> String {
+        self.running()
+            .next()
+            .map(Gateway::address)
+            .unwrap_or_default()
+    }
+
+    /// `/api/v1/cluster` of a running broker.
+    pub fn status(&self) -> Result<Value> {
+        status(self.running().next().context("no broker runs")?)
+    }
+
+    /// The id of the controller.
+    pub fn controller(&self) -> Result<usize> {
+        Ok(serde_json::from_value(self.status()?["controller"].take())?)
+    }
+
+    /// Waits until every running broker has loaded what it owns, and its status is as wanted.
+    fn await_all(&self, what: &str, is_wanted: impl Fn(usize, &Value) -> bool) -> Result<()> {
+        let is_done = |broker: &Gateway| {
+            let (Ok(status), Ok(ready)) = (status(broker), ready(broker)) else {
+                return false;
+            };
+            let mut members = status["members"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .enumerate();
+            members.all(|(id, member)| is_wanted(id, member)) && !ready.contains("[~]")
+        };
+        let pace = Duration::from_millis(50);
+        ensure!(
+            poll_until(Duration::from_mins(1), pace, || self.running().all(is_done)),
+            "{what} did not finish: {:?}\n{:?}\n{}",
+            self.status().map(|status| status.to_string()),
+            self.running().map(ready).collect::<Vec<_>>(),
+            tail(&self.brokers[0].log()?)
+        );
+        Ok(())
+    }
+
+    /// Waits until the running brokers are alive and own everything.
+    pub fn await_takeover(&self) -> Result<()> {
+        self.await_all("the takeover", |id, member| {
+            if self.away.contains(&id) {
+                count(member, "shards") + count(member, "txnSlots") == 0
+            } else {
+                member["state"] == "alive" && member["peer"].is_string()
+            }
+        })
+    }
+
+    /// Waits until all three brokers have their share of slots and shards.
+    pub fn await_balance(&self) -> Result<()> {
+        self.await_all("balancing", |_, member| {
+            count(member, "groupSlots") >= 16 && count(member, "shards") > 0
+        })
+    }
+
+    /// Ends a broker with SIGKILL.
+    pub fn kill(&mut self, id: usize) -> Result<()> {
+        self.away.insert(id);
+        ensure!(
+            self.brokers[id].process().is_running()?,
+            "broker {id} ended by itself"
+        );
+        self.brokers[id].process().kill()
+    }
+
+    /// Ends a broker with SIGTERM.
+    pub fn stop(&mut self, id: usize) -> Result<()> {
+        self.away.insert(id);
+        let status = self.brokers[id].stop()?;
+        ensure!(status.success(), "broker {id} ended with {status}");
+        Ok(())
+    }
+
+    /// Pauses a broker with SIGSTOP.
+    pub fn pause(&mut self, id: usize) -> Result<()> {
+        self.away.insert(id);
+        self.brokers[id].process().signal(Signal::STOP)
+    }
+
+    /// Resumes the paused brokers, and starts the dead ones.
+    pub fn heal(&mut self) -> Result<()> {
+        for id in std::mem::take(&mut self.away) {
+            let broker = &mut self.brokers[id];
+            if broker.process().is_running()? {
+                broker.process().signal(Signal::CONT)?;
+            } else {
+                broker.restart()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Restarts one broker after the other.
+    pub fn roll(&mut self) -> Result<()> {
+        for id in 0..self.brokers.len() {
+            self.stop(id)?;
+            self.heal()?;
+        }
+        Ok(())
+    }
+}
+
+fn status(broker: &Gateway) -> Result<Value> {
+    Ok(http::get(&broker.admin_address(), "/api/v1/cluster")?.json())
+}
+
+fn ready(broker: &Gateway) -> Result<String> {
+    let response = http::get(&broker.admin_address(), "/readyz?verbose")?;
+    ensure!(response.status == 200, "{}", response.body);
+    Ok(response.body)
+}
+
+fn count(member: &Value, areas: &str) -> usize {
+    member[areas].as_array().map_or(0, Vec::len)
+}

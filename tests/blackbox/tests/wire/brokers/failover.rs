@@ -1,0 +1,76 @@
+//! What follows a partition, a group and a transactional id to their next broker.
+
+use std::time::Duration;
+
+use blackbox::flights::wall::pause;
+use blackbox::raw::route::Duty;
+use blackbox::raw::{group, ops};
+
+use super::Three;
+use crate::kit::P;
+use crate::txn_apis;
+
+#[tokio::test]
+async fn state_survives_a_kill_of_the_controller_and_a_rolling_restart() {
+    let mut three = Three::start().await;
+    let dead = three.cluster.controller().unwrap();
+    let (name, partition) = (three.name_on(dead).await, three.led_by(dead).await);
+    let mut client = three.broker(dead).await;
+    let (pid, epoch) = ops::init_producer_id(&mut client).await.unwrap();
+    assert_eq!(three.produce(partition, P(pid, epoch, 0, 2)).await, (0, 0));
+    let joined = group::join(&mut client, &name, "", "t", 120_000)
+        .await
+        .unwrap();
+    let assigned = [(
+        joined.member_id.clone(),
+        group::assignment("t", &[0]).unwrap(),
+    )];
+    group::sync(&mut client, &name, &joined, &assigned)
+        .await
+        .unwrap();
+    let session = three.open(&name, &[0, 1, 2]).await;
+
+    three.cluster.kill(dead).unwrap();
+    three.cluster.await_takeover().unwrap();
+    assert_ne!(three.cluster.controller().unwrap(), dead);
+    assert_eq!(three.produce(partition, P(pid, epoch, 0, 2)).await, (0, 0));
+    three.cluster.heal().unwrap();
+    three.cluster.roll().unwrap();
+    three.cluster.await_balance().unwrap();
+
+    assert_eq!(three.produce(partition, P(pid, epoch, 0, 2)).await, (0, 0));
+    assert_eq!(three.produce(partition, P(pid, epoch, 2, 1)).await, (0, 3));
+    let mut coordinator = three.connect(Duty::Group(&name)).await;
+    let beat = group::heartbeat(
+        &mut coordinator,
+        &name,
+        &joined.member_id,
+        joined.generation_id,
+    );
+    assert_eq!(beat.await.unwrap(), 0);
+    let mut coordinator = three.connect(Duty::Txn(&name)).await;
+    assert_eq!(
+        txn_apis::end(&mut coordinator, &name, session, true, 5)
+            .await
+            .0,
+        0
+    );
+    assert_eq!(three.command(0, "consume t -c 6").lines().count(), 6);
+    let log = three.cluster.brokers[0].log().unwrap();
+    assert!(!log.contains("\"ERROR\""), "{log}");
+}
+
+/// To the brokers this is the same as a volume that does not respond.
+#[tokio::test]
+async fn a_stall_of_all_brokers_moves_nothing() {
+    let mut three = Three::start().await;
+    let slots = |three: &Three| three.cluster.status().unwrap()["members"][1]["txnSlots"].take();
+    let before = slots(&three);
+    (0..3).for_each(|id| three.cluster.pause(id).unwrap());
+    pause(Duration::from_secs(3));
+    three.cluster.heal().unwrap();
+    for partition in 0..3 {
+        assert_eq!(three.produce(partition, P(-1, -1, -1, 1)).await, (0, 0));
+    }
+    assert_eq!(slots(&three), before);
+}

@@ -1,0 +1,237 @@
+//! Three brokers on one machine, driven by the Java client: their rate beside a lone broker's, the
+//! time until a commit is visible, and the pauses that outages cause. Any error that reaches the
+//! application ends the benchmark.
+
+#![allow(clippy::cast_precision_loss, reason = "reported to three digits")]
+
+use std::fmt::Write as _;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Result, anyhow};
+
+use super::driver::{Driver, Library, Outcome, Place, Shape};
+use super::rows::MIB_BYTES;
+use super::warm_up::warm_up;
+use super::{Args, hint_filter, machine, progress, transactions};
+use crate::cluster::Cluster;
+use crate::flights::wall::pause;
+use crate::gatewayproc::{self, Gateway, GatewayOptions};
+use crate::process::free_port;
+use crate::raw::batch::{BatchSpec, Record};
+use crate::raw::route::{self, Duty};
+use crate::raw::{RawClient, ops};
+
+const PARTITIONS: u16 = 1_000;
+const IDLE: Duration = Duration::from_secs(10);
+
+/// A Java client and the broker that it bootstraps from.
+struct Load {
+    address: String,
+    java: Driver,
+    runtime: tokio::runtime::Runtime,
+    cases: u32,
+}
+
+impl Load {
+    fn start(address: String, dir: &Path) -> Result<Self> {
+        let load = Self {
+            java: Driver::start(Library::Java, &address, dir)?,
+            runtime: tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()?,
+            address,
+            cases: 0,
+        };
+        load.create("narrow", 16).map(|()| load)
+    }
+
+    fn create(&self, topic: &str, partitions: u16) -> Result<()> {
+        self.runtime.block_on(async {
+            let mut client = RawClient::connect(&self.address).await?;
+            ops::create_topic(&mut client, topic, partitions.into(), &[])
+                .await
+                .map(drop)
+        })
+    }
+
+    /// Adds 1 GiB to the topic `wide`.
+    fn fill(&self) -> Result<()> {
+        let records = vec![Record::value(vec![7; 1 << 10]); 210];
+        let batch = BatchSpec {
+            records,
+            ..BatchSpec::default()
+        };
+        let batch = batch.build();
+        self.runtime.block_on(async {
+            for partition in 0..i32::from(PARTITIONS) {
+                let duty = Duty::Partition("wide", partition);
+                let mut leader = route::connect(&self.address, duty).await?;
+                for _ in 0..5 {
+                    let response = ops::produce(&mut leader, "wide", partition, batch.clone());
+                    ops::check(response.await?.error_code, "Produce")?;
+                }
+            }
+            Ok(())
+        })
+    }
+
+    /// Runs a case for some seconds. `outage` begins after the second one.
+    fn run(
+        &mut self,
+        shape: Shape,
+        seconds: u64,
+        outage: impl FnOnce() -> Result<()> + Send,
+    ) -> Result<Outcome> {
+        self.cases += 1;
+        let place = Place {
+            topic: if shape.partitions == 16 {
+                "narrow"
+            } else {
+                "wide"
+            }
+            .to_owned(),
+            time: Duration::from_secs(seconds),
+            ..transactions::place(self.cases, false)
+        };
+        self.java.prepare(&shape, &place)?;
+        std::thread::scope(|scope| {
+            let outage = scope.spawn(|| {
+                pause(Duration::from_secs(2));
+                outage()
+            });
+            let outcome = self.java.run(&place);
+            outage
+                .join()
+                .map_err(|_| anyhow!("the outage panicked"))?
+                .and(outcome)
+        })
+    }
+
+    fn rate(&mut self) -> Result<f64> {
+        Ok(self.run(Shape::new(16, 10), 3, || Ok(()))?.counted as f64 / 3.0)
+    }
+
+    fn visible_p99_ms(&mut self, rate: u32) -> Result<f64> {
+        let shape = Shape {
+            touched: 3,
+            watch: true,
+            rate,
+            ..Shape::new(16, 3)
+        };
+        Ok(self.run(shape, 10, || Ok(()))?.visible_p99_ms)
+    }
+}
+
+#[derive(Default)]
+struct Table(String);
+
+impl Table {
+    /// Adds the median and the range of some runs.
+    fn add(&mut self, what: &str, mut values: Vec<f64>) -> Result<()> {
+        values.sort_by(f64::total_cmp);
+        let [low, median, high] = [0, values.len() / 2, values.len() - 1].map(|n| values[n]);
+        let row = format!("| {what} | {median:.1} [{low:.1} to {high:.1}] |");
+        progress(&row);
+        Ok(writeln!(self.0, "{row}")?)
+    }
+
+    fn measure(&mut self, what: &str, runs: usize, run: impl FnMut() -> Result<f64>) -> Result<()> {
+        let values = std::iter::repeat_with(run).take(runs);
+        self.add(what, values.collect::<Result<_>>()?)
+    }
+}
+
+pub(super) fn measure(args: &Args, sizes: &[u32]) -> Result<String> {
+    let dir = args
+        .dir
+        .as_ref()
+        .map_or_else(tempfile::tempdir, tempfile::tempdir_in)?;
+    let (dir, runs, mut table) = (dir.path(), args.runs.max(1), Table::default());
+    let options = GatewayOptions {
+        binary: Some(gatewayproc::build("release")?),
+        ..GatewayOptions::default()
+    };
+    let mut cluster = Cluster::start(&dir.join("three"), |_| options.clone())?;
+    idle(&mut cluster, &mut table)?;
+    let mut three = Load::start(cluster.bootstrap(), dir)?;
+    {
+        let lone = Gateway::start(&dir.join("one"), &options)?;
+        let mut one = Load::start(lone.address(), dir)?;
+        warm_up(!args.quick, |_| one.rate())?;
+        warm_up(!args.quick, |_| three.rate())?;
+        let rates = (0..runs).map(|_| Ok((one.rate()?, three.rate()?)));
+        let (ones, threes) = rates.collect::<Result<(Vec<_>, Vec<_>)>>()?;
+        table.add("transactions per second, 16 x 10, one broker", ones)?;
+        table.add("the same, three brokers", threes)?;
+    }
+    table.measure("commit to visible, p99, ms", runs, || {
+        three.visible_p99_ms(100)
+    })?;
+    table.measure("rolling restart, longest transaction, ms", runs, || {
+        let outcome = three.run(Shape::new(16, 10), 8, || cluster.roll())?;
+        cluster.await_balance().map(|()| outcome.max_ms)
+    })?;
+    three.create("wide", PARTITIONS)?;
+    let wide = Shape {
+        partitions: PARTITIONS.into(),
+        ..Shape::new(16, 10)
+    };
+    let mut filled = 0;
+    for &gib in sizes {
+        (std::mem::replace(&mut filled, gib)..gib).try_for_each(|_| three.fill())?;
+        let what = format!("kill -9 with {gib} GiB, longest transaction, ms");
+        table.measure(&what, runs, || {
+            let outcome = three.run(wide, 8, || cluster.kill(cluster.controller()?))?;
+            cluster.heal()?;
+            cluster.await_balance().map(|()| outcome.max_ms)
+        })?;
+    }
+    drop((three, cluster));
+    without_hints(dir, &options, &mut table)?;
+    let machine = machine::describe(dir)?;
+    Ok(format!(
+        "{machine}\n| Measure | Median [range] |\n|---|---|\n{}",
+        table.0
+    ))
+}
+
+fn idle(cluster: &mut Cluster, table: &mut Table) -> Result<()> {
+    let cpu = |cluster: &mut Cluster| -> Result<Vec<f64>> {
+        cluster
+            .brokers
+            .iter_mut()
+            .map(|one| one.process().cpu_seconds())
+            .collect()
+    };
+    pause(IDLE);
+    let before = cpu(cluster)?;
+    pause(IDLE);
+    let used = cpu(cluster)?.into_iter().zip(before);
+    let used = used.map(|(after, before)| (after - before) * 100.0 / IDLE.as_secs_f64());
+    table.add("idle broker, % of a core", used.collect())?;
+    let memory = cluster.brokers.iter_mut();
+    let memory = memory.map(|one| Ok(one.process().rss_bytes()? as f64 / MIB_BYTES));
+    table.add("idle broker, MiB", memory.collect::<Result<_>>()?)
+}
+
+fn without_hints(dir: &Path, options: &GatewayOptions, table: &mut Table) -> Result<()> {
+    let (mut each, mut ports) = (Vec::new(), Vec::new());
+    for _ in 0..3 {
+        let port = ports.push_mut(free_port()?);
+        let listen = format!("127.0.0.1:{}", port.number());
+        let proxy = hint_filter::start(listen.clone())?;
+        each.push(GatewayOptions {
+            overrides: vec![
+                format!("peer.listen={listen}"),
+                format!("peer.advertised={proxy}"),
+            ],
+            ..options.clone()
+        });
+    }
+    let cluster = Cluster::start(&dir.join("deaf"), |id| each[id].clone())?;
+    let mut load = Load::start(cluster.bootstrap(), dir)?;
+    table.measure("commit to visible without hints, p99, ms", 1, || {
+        load.visible_p99_ms(3)
+    })
+}

@@ -1,0 +1,103 @@
+//! What happens to a cluster of three brokers.
+
+use store_adapter::volume::memory::StepOp;
+
+use super::disk::{Spot, Trap};
+
+/// Which running broker a move is about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Who {
+    /// A random one. For a trap, the first to reach it.
+    Any,
+    Controller,
+    Follower,
+    /// The one that the last move was about.
+    Same,
+    /// Any but that one.
+    Other,
+}
+
+/// One move of the director.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Move {
+    /// Lets this many milliseconds pass.
+    Work(u64),
+    /// Sets a trap, and goes on without waiting for it.
+    Arm(Who, Spot, Trap),
+    /// Waits until the trap has sprung.
+    Sprung,
+    Pause(Who),
+    /// Hands a broker's work over and stops it, as SIGTERM does.
+    Drain(Who),
+    /// Resumes the broker that was paused first.
+    Resume,
+    /// Resumes every paused broker, and starts every dead one.
+    Heal,
+    /// Kills every broker and cuts the power.
+    PowerCut,
+    /// Makes a broker's reads of the assignment fail, or succeed again.
+    Deafen(Who, bool),
+}
+
+/// The moves of a run, and how the brokers reach each other.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Script {
+    pub(crate) moves: Vec<Move>,
+    /// Whether a trap that never springs fails the run.
+    pub(crate) is_exact: bool,
+    /// Whether the brokers begin together on an empty volume, and not beside a lone one.
+    pub(crate) start_together: bool,
+    pub(crate) lose_hints: bool,
+    /// The longest delay of a coordinator's approval, in milliseconds.
+    pub(crate) approval_delay_ms: u64,
+}
+
+impl Script {
+    pub(crate) fn random(rng: &mut fastrand::Rng) -> Self {
+        Self {
+            moves: (0..rng.usize(3..=6)).flat_map(|_| trouble(rng)).collect(),
+            is_exact: false,
+            start_together: rng.bool(),
+            lose_hints: rng.u8(0..4) == 0,
+            approval_delay_ms: [0, 0, 600][rng.usize(0..3)],
+        }
+    }
+}
+
+/// A failure, some time, and perhaps the recovery.
+fn trouble(rng: &mut fastrand::Rng) -> Vec<Move> {
+    let who = [Who::Any, Who::Controller, Who::Follower][rng.usize(0..3)];
+    let trap = [Trap::KillBefore, Trap::KillBehind, Trap::Pause, Trap::Pause][rng.usize(0..4)];
+    let op = [
+        StepOp::Rename,
+        StepOp::SyncData,
+        StepOp::Read,
+        StepOp::CreateNew,
+    ][rng.usize(0..4)];
+    let arm = Move::Arm(who, Spot::at(op, "").after(rng.u64(0..20)), trap);
+    let mut moves = match rng.u8(0..10) {
+        0 | 1 => vec![Move::Drain(who)],
+        2 => vec![
+            arm,
+            Move::Sprung,
+            Move::Work(rng.u64(0..=1_500)),
+            Move::PowerCut,
+            Move::Heal,
+        ],
+        3 => vec![Move::Deafen(who, true), Move::Pause(Who::Same)],
+        4 => {
+            // The old owner wakes up during the takeover.
+            let claim = Spot::at(StepOp::Rename, "current.json").after(rng.u64(0..10));
+            let taker = Move::Arm(Who::Other, claim, trap);
+            vec![Move::Pause(who), taker, Move::Sprung, Move::Resume]
+        }
+        _ => vec![arm, Move::Sprung],
+    };
+    moves.push(Move::Work(rng.u64(0..=2_000)));
+    if rng.u8(0..4) > 0 {
+        // Long enough, at times, for the controller to balance the brokers.
+        let rest = [100, 1_000, 7_000][rng.usize(0..3)];
+        moves.extend([Move::Heal, Move::Work(rng.u64(0..=rest))]);
+    }
+    moves
+}
