@@ -15,5 +15,57 @@ services:
     volumes:
       - data:/var/lib/fencepost
     stop_grace_period: 30s
+
+  # Three brokers on one volume: see docs/cluster.md.
+  broker-0:
+    <<: &broker
+      build: .
+      profiles: [cluster]
+      command: [serve, --data-dir, /var/lib/fencepost, --index-dir, /tmp/index,
+        --admin-listen, "0.0.0.0:9644", --admin-token-file, /run/secrets/admin-token]
+      volumes:
+        - shared:/var/lib/fencepost
+      secrets: [admin-token]
+      healthcheck:
+        test: [CMD, fencepost, health, --ready, --timeout, "4000"]
+        interval: 5s
+        start_period: 60s
+      stop_grace_period: 30s
+    hostname: broker-0
+    environment:
+      KAFKA_NODE_ID: "0"
+      KAFKA_LISTENERS: PLAINTEXT://0.0.0.0:9092,INSIDE://0.0.0.0:19092
+      KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://localhost:9093,INSIDE://broker-0:19092
+      KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: PLAINTEXT:PLAINTEXT,INSIDE:PLAINTEXT
+    ports:
+      - "9093:9092"
+      - "127.0.0.1:9645:9644"
+  broker-1:
+    <<: *broker
+    hostname: broker-1
+    environment:
+      KAFKA_NODE_ID: "1"
+      KAFKA_LISTENERS: PLAINTEXT://0.0.0.0:9092,INSIDE://0.0.0.0:19092
+      KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://localhost:9094,INSIDE://broker-1:19092
+      KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: PLAINTEXT:PLAINTEXT,INSIDE:PLAINTEXT
+    ports:
+      - "9094:9092"
+      - "127.0.0.1:9646:9644"
+  broker-2:
+    <<: *broker
+    hostname: broker-2
+    environment:
+      KAFKA_NODE_ID: "2"
+      KAFKA_LISTENERS: PLAINTEXT://0.0.0.0:9092,INSIDE://0.0.0.0:19092
+      KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://localhost:9095,INSIDE://broker-2:19092
+      KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: PLAINTEXT:PLAINTEXT,INSIDE:PLAINTEXT
+    ports:
+      - "9095:9092"
+      - "127.0.0.1:9647:9644"
+
 volumes:
   data: {}
+  shared: {}
+secrets:
+  admin-token:
+    file: token
