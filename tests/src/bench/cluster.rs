@@ -66,10 +66,15 @@ impl Load {
         self.runtime.block_on(async {
             for partition in 0..i32::from(PARTITIONS) {
                 let duty = Duty::Partition("wide", partition);
-                let mut leader = route::connect(&self.address, duty).await?;
-                for _ in 0..5 {
+                let mut left = 5;
+                while left > 0 {
+                    let mut leader = route::connect(&self.address, duty).await?;
                     let response = ops::produce(&mut leader, "wide", partition, batch.clone());
-                    ops::check(response.await?.error_code, "Produce")?;
+                    match response.await?.error_code {
+                        // The leader is still opening the partition.
+                        6 => pause(Duration::from_millis(100)),
+                        code => left -= ops::check(code, "Produce").map(|()| 1)?,
+                    }
                 }
             }
             Ok(())
