@@ -396,9 +396,9 @@ async fn databases_of_kv_are_read_too() {
         let refused = kv(&[verb, "small"]);
         assert_eq!(refused.status.code(), Some(1));
         let said = text(&refused.stderr);
-        assert!(said.contains("could not be read"), "{said}");
+        assert!(said.contains("failed to read these shards"), "{said}");
         assert!(
-            said.contains("__store/shard-0") && !said.contains("no log"),
+            said.contains("__store/shard-0") && !said.contains("was not found"),
             "{said}"
         );
     }
