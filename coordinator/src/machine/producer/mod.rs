@@ -87,7 +87,30 @@ impl BatchMeta {
             marker,
         }
     }
+
+    /// The same batch as one that was imported from another cluster. It only opens or ends a
+    /// transaction, and its producer has expired as soon as none is open, because a client of this
+    /// cluster may get the same producer id.
+    pub fn imported(self) -> Self {
+        let in_txn = self.is_transactional || self.is_control;
+        Self {
+            producer_id: if in_txn {
+                self.producer_id
+            } else {
+                ProducerId(-1)
+            },
+            append_ms: IMPORTED_MS,
+            marker: self.marker.map(|marker| MarkerInfo {
+                txn_seq: None,
+                ..marker
+            }),
+            ..self
+        }
+    }
 }
+
+/// The append time of imported producers.
+const IMPORTED_MS: i64 = -1;
 
 /// A batch that the log holds, or is about to hold, already.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -16,7 +16,7 @@ use store_adapter::ids::{ProducerEpoch, ProducerId};
 use super::entry::{ProducerEntry, Refusal, TxnChange};
 use super::refused::Refused;
 use super::txn_index::{AbortedTxn, TxnIndex};
-use super::{BatchMeta, Duplicate, MarkerInfo, MarkerVerdict, Verdict};
+use super::{BatchMeta, Duplicate, IMPORTED_MS, MarkerInfo, MarkerVerdict, Verdict};
 
 /// A batch of the log by which a snapshot proves that it belongs to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -343,6 +343,27 @@ impl ProducerStates {
         self.log_start_offset = self.log_start_offset.max(log_start_offset);
         self.log_end_offset = self.log_end_offset.max(log_start_offset);
         self.txns.trim(self.log_start_offset);
+        // The marker of an imported transaction may have been deleted before it was copied.
+        let start = self.log_start_offset;
+        let is_gone = |entry: &ProducerEntry| {
+            let last = entry.window.batches().last();
+            last.is_some_and(|last| last.last_offset() < start)
+        };
+        let gone = self.imported_txns().filter(|(_, entry)| is_gone(entry));
+        for id in gone.map(|(id, _)| id).collect::<Vec<_>>() {
+            let entry = self.durable.remove(&id);
+            if let Some(first) = entry.and_then(|entry| entry.current_txn_first_offset) {
+                self.txns.discard(first);
+            }
+        }
+    }
+
+    /// The producers of open transactions that were imported. These precede all others.
+    pub fn imported_txns(&self) -> impl Iterator<Item = (ProducerId, &ProducerEntry)> {
+        self.txns.open().map_while(|(_, id)| {
+            let entry = self.durable.get(&id)?;
+            (entry.last_append_ms == IMPORTED_MS).then_some((id, entry))
+        })
     }
 
     /// The last durable batch.

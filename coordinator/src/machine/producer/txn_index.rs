@@ -61,6 +61,11 @@ impl TxnIndex {
         self.open.insert(first_offset, producer_id);
     }
 
+    /// Forgets an open transaction of which no record is left.
+    pub(super) fn discard(&mut self, first_offset: i64) {
+        self.open.remove(&first_offset);
+    }
+
     /// A marker at `marker_offset` ended the transaction that began at `first_offset`.
     pub(super) fn ended(
         &mut self,

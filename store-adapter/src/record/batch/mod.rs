@@ -9,6 +9,8 @@ pub const HEADER_LEN: usize = 61;
 /// Bytes before the part that `batchLength` counts: base offset and the length itself.
 pub const LOG_OVERHEAD: usize = 12;
 
+/// The leader epoch of a stored batch that was imported from another cluster.
+pub const IMPORTED_EPOCH: i32 = -1;
 const CRC_AT: usize = 17;
 const CRC_START: usize = 21;
 const ATTRIBUTE_TIMESTAMP_TYPE: i16 = 0x08;
@@ -245,6 +247,15 @@ impl Batch {
             head: header.to_bytes(),
             records: self.bytes.slice(HEADER_LEN..),
         }
+    }
+
+    /// This batch at the offset that it had in another cluster. Leader epoch -1 marks it as
+    /// imported, and tells consumers not to validate their position against it.
+    pub fn imported(&self) -> StampedBatch {
+        let mut stamped = self.stamp(self.header.base_offset, LeaderEpoch(0));
+        stamped.header.leader_epoch = IMPORTED_EPOCH;
+        stamped.head = stamped.header.to_bytes();
+        stamped
     }
 
     /// This batch with LogAppendTime: bit 3 set, the largest timestamp `now_ms`, a new CRC.
