@@ -10,6 +10,7 @@ mod audit;
 mod body;
 mod console;
 mod explain;
+mod fault;
 mod forward;
 mod health;
 mod jobs;
@@ -37,6 +38,7 @@ use axum::routing::get;
 use tokio::sync::Semaphore;
 
 pub use access::{TOKEN_LEN_MAX, TOKEN_LEN_MIN, Token};
+pub use fault::{Fault, FaultError, FaultRule, Faults};
 pub use health::Check;
 pub use listener::Sleep;
 pub use problem::Problem;

@@ -246,6 +246,11 @@ pub trait TxnViews: Send + Sync + 'static {
     /// Every hold.
     fn holds(&self) -> Vec<HoldView>;
 
+    /// Faults on Kafka requests, if the broker has them.
+    fn faults(&self) -> Option<&dyn crate::Faults> {
+        None
+    }
+
     /// With `None`, the API responds for this broker alone.
     fn cluster(&self) -> Option<&dyn ClusterViews> {
         None

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Source, Transaction};
+use crate::Fault;
 
 /// A partition that receives an abort marker.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
@@ -83,26 +84,8 @@ pub(crate) struct PassOutcome {
     pub(crate) missing_brokers: Vec<i32>,
 }
 
-/// An active injected fault.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Fault {
-    /// Fault id.
-    pub(crate) id: u64,
-    /// Always `hold-markers`.
-    #[schema(value_type = String)]
-    pub(crate) kind: &'static str,
-    /// The affected transactional id. Absent if the fault affects all ids.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) transactional_id: Option<String>,
-    /// Time at which the fault was injected, in ms since the Unix epoch.
-    pub(crate) since_ms: i64,
-    /// Number of times the fault has held a write.
-    pub(crate) fired: u64,
-}
-
 /// The active injected faults.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
 pub(crate) struct FaultList {
     #[serde(flatten)]
     pub(crate) source: Source,

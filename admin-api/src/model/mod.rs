@@ -17,8 +17,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 pub(crate) use actions::{
-    AbortOutcome, AbortPlan, Audit, AuditEntry, Fault, FaultList, MarkedPartition, PassOutcome,
-    Unfinished,
+    AbortOutcome, AbortPlan, Audit, AuditEntry, FaultList, MarkedPartition, PassOutcome, Unfinished,
 };
 pub(crate) use cluster::Cluster;
 pub(crate) use groups::{GroupOffset, GroupOffsets, PendingOffset, PendingTxn};

@@ -5,39 +5,62 @@ use axum::extract::State;
 use axum::http::request::Parts;
 use axum::http::{StatusCode, Uri};
 use serde::Deserialize;
+use serde_json::{Map, Value};
 use utoipa::ToSchema;
 
 use super::Answer;
 use crate::audit::{self, Act, Effect};
 use crate::body::{Body, reason};
-use crate::model::{Fault, FaultList, Source};
+use crate::model::{FaultList, Source};
 use crate::query::{Params, Segments};
 use crate::views::HoldView;
-use crate::{App, Problem};
+use crate::{App, Fault, FaultError, FaultRule, Faults, Problem};
+
+const HOLD_MARKERS: &str = "hold-markers";
 
 /// The fault to inject.
 #[derive(Debug, Deserialize, ToSchema)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct FaultRequest {
-    /// Must be `hold-markers`. The fault delays markers and the commit or discard of staged offsets
-    /// until it is released, so transactions stay in `PrepareCommit` or `PrepareAbort`.
-    kind: String,
-    /// The transactional id to affect, which need not exist yet. Omit it to affect all ids.
-    transactional_id: Option<String>,
     /// Reason for the audit log, at most 1,024 bytes.
     reason: Option<String>,
+    // Read as a map first, because a flattened struct would accept unknown fields.
+    #[serde(flatten)]
+    #[schema(value_type = FaultRule)]
+    rule: Map<String, Value>,
 }
 
 impl From<HoldView> for Fault {
     fn from(hold: HoldView) -> Self {
         Self {
             id: hold.number,
-            kind: "hold-markers",
-            transactional_id: hold.transactional_id,
+            rule: hold_rule(hold.transactional_id),
             since_ms: hold.since_ms,
             fired: hold.orders,
         }
     }
+}
+
+fn hold_rule(transactional_id: Option<String>) -> FaultRule {
+    FaultRule {
+        transactional_id,
+        ..FaultRule::new(HOLD_MARKERS)
+    }
+}
+
+fn inject(app: &App, rule: FaultRule) -> Result<Fault, FaultError> {
+    let invalid = |why: &str| Err(FaultError::Invalid("kind", why.to_owned()));
+    if rule.kind != HOLD_MARKERS {
+        let faults = app.txns.faults();
+        return faults.map_or_else(
+            || invalid("must be hold-markers"),
+            |faults| faults.add(rule),
+        );
+    }
+    if rule != hold_rule(rule.transactional_id.clone()) {
+        return invalid("hold-markers takes only a transactional id");
+    }
+    let hold = app.txns.hold(rule.transactional_id.as_deref());
+    hold.map(Fault::from).ok_or(FaultError::TooMany)
 }
 
 fn enabled(app: &App) -> Result<(), Problem> {
@@ -63,9 +86,12 @@ fn enabled(app: &App) -> Result<(), Problem> {
 pub(crate) async fn list(State(app): State<App>, uri: Uri) -> Answer<FaultList> {
     enabled(&app)?;
     Params::read(&uri, &[])?;
+    let mut faults: Vec<Fault> = app.txns.holds().into_iter().map(Fault::from).collect();
+    faults.extend(app.txns.faults().into_iter().flat_map(Faults::list));
+    faults.sort_by_key(|fault| fault.id);
     Ok(Json(FaultList {
         source: Source::owner(&*app.txns),
-        faults: app.txns.holds().into_iter().map(Fault::from).collect(),
+        faults,
     }))
 }
 
@@ -90,23 +116,23 @@ pub(crate) async fn add(
     enabled(&app)?;
     Params::read(&uri, &[])?;
     let asked = body.content;
-    if asked.kind != "hold-markers" {
-        return Err(Problem::invalid("kind", "must be hold-markers"));
-    }
+    let rule = FaultRule::deserialize(asked.rule)
+        .map_err(|error| Problem::bad_request(format!("invalid fault: {error}")))?;
     let act = Act {
         who: body.who,
         action: "fault-add",
-        target: asked.transactional_id.clone(),
+        target: rule.transactional_id.clone(),
         reason: reason(asked.reason)?,
         ..Act::default()
     };
-    let hold = app.txns.hold(asked.transactional_id.as_deref());
-    let hold =
-        hold.ok_or_else(|| Problem::conflict("too many active faults; release one first"))?;
-    let outcome = format!("injected fault {} (hold-markers)", hold.number);
+    let fault = inject(&app, rule).map_err(|error| match error {
+        FaultError::Invalid(field, why) => Problem::invalid(field, why),
+        FaultError::TooMany => Problem::conflict(error.to_string()),
+    })?;
+    let outcome = format!("injected fault {} ({})", fault.id, fault.rule.kind);
     app.audit
         .note(app.txns.now_ms(), act, Effect::Changed, 201, &outcome);
-    Ok((StatusCode::CREATED, Json(hold.into())))
+    Ok((StatusCode::CREATED, Json(fault)))
 }
 
 /// Release a fault.
@@ -129,7 +155,7 @@ pub(crate) async fn release(
 ) -> Result<StatusCode, Problem> {
     enabled(&app)?;
     Params::read(&parts.uri, &[])?;
-    let found = app.txns.release(id);
+    let found = app.txns.release(id) || app.txns.faults().is_some_and(|faults| faults.remove(id));
     let (effect, status, outcome) = if found {
         (Effect::Changed, StatusCode::NO_CONTENT, "released")
     } else {
