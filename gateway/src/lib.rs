@@ -26,10 +26,11 @@ pub mod partition;
 mod protocol;
 pub mod stack;
 
+pub use admin_api::{Fault, FaultError, FaultRule, Faults};
 pub use app::gateway::{Addresses, Gateway, StartError};
 pub use app::{boot, gateway};
 pub use broker::{fetch_session, txns};
 pub use config::topic_config;
 pub use handlers::error_code;
 pub use net::{connection, frame, order, server};
-pub use protocol::{admitted, answer_budget, api, features, request_budget, turns, wire};
+pub use protocol::{admitted, answer_budget, api, features, import, request_budget, turns, wire};

@@ -14,6 +14,7 @@ use tower::util::BoxCloneSyncService;
 
 use crate::layers::admit::AdmitLayer;
 use crate::layers::dispatch::Dispatch;
+use crate::layers::faults::FaultLayer;
 use crate::layers::guard_decode::GuardDecodeLayer;
 use crate::layers::observe::ObserveLayer;
 pub use crate::layers::request::{DecodedRequest, Ordered, RawRequest};
@@ -27,6 +28,15 @@ pub type Stack = BoxCloneSyncService<RawRequest, Ordered, Infallible>;
 
 /// Composes the stack around `service`.
 pub fn compose(service: impl ApiService, metrics: &Arc<Metrics>, clock: &Arc<dyn Clock>) -> Stack {
+    with_faults(service, metrics, clock, FaultLayer(None))
+}
+
+pub(crate) fn with_faults(
+    service: impl ApiService,
+    metrics: &Arc<Metrics>,
+    clock: &Arc<dyn Clock>,
+    faults: FaultLayer,
+) -> Stack {
     BoxCloneSyncService::new(
         ServiceBuilder::new()
             // Outermost, so that refusals and panics are counted and timed too.
@@ -42,6 +52,7 @@ pub fn compose(service: impl ApiService, metrics: &Arc<Metrics>, clock: &Arc<dyn
             // The guard walks every byte before the decoder does: the decoder trusts its input.
             .layer(GuardDecodeLayer)
             // Authorization and the coordinator gate go here: both need the decoded names.
+            .layer(faults)
             .service(Dispatch::new(service)),
     )
 }

@@ -282,8 +282,7 @@ impl Running {
 
     /// What the admin surface sees of transactions, and does about them.
     pub fn txn_views(&self, env: &Env) -> Arc<dyn TxnViews> {
-        let volume = self.node.volume();
-        Transactions::new(env, &self.broker, volume, &self.history, &self.holds)
+        Transactions::new(env, self, None)
     }
 
     /// Whether a later process owns what this one owned.

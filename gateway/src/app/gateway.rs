@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::Faults;
 use coordinator::service::cluster;
 use coordinator::volume::layout::held_room;
 use serde::Serialize;
@@ -20,13 +21,14 @@ use store_adapter::runtime::{BoxFuture, Env};
 use store_adapter::volume::{MemoryVolume, PosixVolume, SpaceWatch, Volume, VolumeError};
 use tokio_util::sync::CancellationToken;
 
-use crate::app::admin::{self, Health, HealthParts};
+use crate::app::admin::{self, Health, HealthParts, Transactions};
 use crate::app::boot::{BootConfig, BootError, NamedListener, Outside, Running, StoreKind};
 use crate::app::cluster::{PeerPort, Sharing};
 use crate::app::sockets::{bind, host_and_port};
 use crate::app::starting::Starting;
 use crate::broker::{Advertised, Broker, NoPeers};
 use crate::config::{ClusterConfig, Config, ConfigError, Origin, Settings};
+use crate::layers::faults::{FaultLayer, Injector};
 use crate::metrics::{Metrics, Sources};
 use crate::net::connection::{Senders, Shared};
 use crate::net::server::{Listener, Server};
@@ -110,6 +112,7 @@ pub struct Gateway {
     server: Server,
     metrics: Arc<Metrics>,
     health: Arc<Health>,
+    faults: Option<Arc<Injector>>,
     stop_admin: CancellationToken,
     admin: BoxFuture<'static, ()>,
 }
@@ -219,16 +222,7 @@ impl Gateway {
         )
         .await?;
         let metrics = Arc::new(Metrics::new(&sources(&config, &running, &space, &journal)));
-        let shared = Shared {
-            clock: Arc::clone(&env.clock),
-            metrics: Arc::clone(&metrics),
-            budget: ByteBudget::new(config.queued_bytes),
-            answers: running.broker.answers().clone(),
-            senders: Senders::new(&*env.runtime),
-            log_limit: Arc::default(),
-            frame_max: config.frame_max,
-            drain: CancellationToken::new(),
-        };
+        let shared = shared(&env, &config, &running, &metrics);
         let health = Health::new(HealthParts {
             env: env.clone(),
             node: running.node.clone(),
@@ -240,10 +234,12 @@ impl Gateway {
         });
         let stop_admin = CancellationToken::new();
         health.start_beating(stop_admin.clone());
-        let shown = admin_parts(&env, &config, &running, &health);
+        let faults = (config.enable_faults).then(|| Injector::new(&running.broker, &running.holds));
+        let shown = admin_parts(&env, &config, &running, &health, faults.clone());
         let admin = admin::serve(&env, admin_socket, shown, stop_admin.clone());
         peer_port.serve(&running, stop_admin.clone());
-        let stack = stack::compose(Service(running.broker.clone()), &metrics, &env.clock);
+        let service = Service(running.broker.clone());
+        let stack = stack::with_faults(service, &metrics, &env.clock, FaultLayer(faults.clone()));
         let server = Server::start(sockets, &stack, &env, shared, config.limits.clone());
         Ok(Self {
             config,
@@ -253,6 +249,7 @@ impl Gateway {
             server,
             metrics,
             health,
+            faults,
             stop_admin,
             admin,
         })
@@ -271,6 +268,11 @@ impl Gateway {
     /// The services, for tests that look behind the sockets.
     pub fn broker(&self) -> &Arc<Broker> {
         &self.running.broker
+    }
+
+    /// Injects faults into Kafka requests; `None` unless `enable.faults` is set.
+    pub fn faults(&self) -> Option<&dyn Faults> {
+        Some(self.faults.as_deref()?)
     }
 
     /// What the process counts.
@@ -331,6 +333,20 @@ impl ApiService for Service {
     }
 }
 
+/// What all connections share.
+fn shared(env: &Env, config: &Config, running: &Running, metrics: &Arc<Metrics>) -> Shared {
+    Shared {
+        clock: Arc::clone(&env.clock),
+        metrics: Arc::clone(metrics),
+        budget: ByteBudget::new(config.queued_bytes),
+        answers: running.broker.answers().clone(),
+        senders: Senders::new(&*env.runtime),
+        log_limit: Arc::default(),
+        frame_max: config.frame_max,
+        drain: CancellationToken::new(),
+    }
+}
+
 /// What metrics are made of.
 fn sources(
     config: &Config,
@@ -357,10 +373,11 @@ fn admin_parts(
     config: &Config,
     running: &Running,
     health: &Arc<Health>,
+    faults: Option<Arc<Injector>>,
 ) -> admin_api::Parts {
     admin_api::Parts {
         views: Arc::<Health>::clone(health),
-        txns: running.txn_views(env),
+        txns: Transactions::new(env, running, faults),
         token: config.admin_token.clone(),
         faults: config.enable_faults,
     }

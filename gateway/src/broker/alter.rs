@@ -7,6 +7,7 @@ use store_adapter::compression::Compression;
 use uuid::Uuid;
 
 use super::{Broker, BrokerConfig, CatalogueTopic, TopicError};
+use crate::config::mirror;
 use crate::config::topic_config::keys::{find, find_dynamic};
 use crate::config::topic_config::{self, Applied};
 use crate::partition::validate::TopicRules;
@@ -85,7 +86,8 @@ impl Broker {
     ) -> Result<(), TopicError> {
         let _one_at_a_time = self.hosted.changing.lock().await;
         let served = self.topic_by_id(id).ok_or(TopicError::Unknown)?;
-        let configs = change(&served.configs)?;
+        let configs = mirror::keep(&served.configs, change(&served.configs)?);
+        let configs = configs.map_err(TopicError::InvalidConfig)?;
         let rules = &self.topic_defaults().rules;
         let applied = |configs| topic_config::applied(rules, configs);
         topic_config::check_change(&applied(&served.configs), &applied(&configs))

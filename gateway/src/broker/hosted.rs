@@ -12,6 +12,7 @@ use store_adapter::runtime::BoxFuture;
 use uuid::Uuid;
 
 use super::{Broker, CatalogueTopic, NoTopic, TopicError};
+use crate::config::mirror;
 use crate::config::topic_config::{self, Applied};
 use crate::partition::validate::TopicRules;
 use crate::partition::{AppendError, Lane, Partition};
@@ -44,6 +45,8 @@ pub struct HostedTopic {
     pub rules: TopicRules,
     /// The codec of its stored batches; `None` keeps the producer's.
     pub(crate) compression: Option<Compression>,
+    /// Whether it takes imports instead of writes. Its log start then follows the source's.
+    pub(crate) is_mirror: bool,
     /// Why some of the configs are not in force.
     pub(super) refused: Vec<String>,
     /// Whether all that was set of the broker is in force.
@@ -74,7 +77,7 @@ impl HostedTopic {
 
     /// Whether records of it may go by its rules. What was stored may have meant to keep them.
     pub(super) fn reclaims(&self) -> bool {
-        self.refused.is_empty() && self.defaults_apply
+        self.refused.is_empty() && self.defaults_apply && !self.is_mirror
     }
 
     pub(super) fn with_partitions(&self, partitions: Vec<Arc<Partition>>) -> Self {
@@ -364,6 +367,7 @@ impl Broker {
         self.hosted.insert(HostedTopic {
             name: StrBytes::from_string(topic.name),
             id: topic.id,
+            is_mirror: mirror::is_mirror(&topic.configs),
             configs: topic.configs,
             rules,
             compression,

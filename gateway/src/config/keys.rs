@@ -196,6 +196,13 @@ const KEYS: &[Key] = &[
         "false",
         "Enables fault injection through the admin port. For testing only.",
     ),
+    used(
+        "mirror.allowed.hosts",
+        Kind::Text,
+        "",
+        "IP addresses and CIDR ranges from which `fencepost mirror` may create, fill and promote \
+         mirror topics, in addition to the broker's own host. Comma-separated.",
+    ),
     Key {
         aliases: &["log.dir", "data.dir"],
         ..used(

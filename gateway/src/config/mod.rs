@@ -11,6 +11,7 @@ pub mod docs;
 mod ignored;
 pub mod keys;
 mod listeners;
+pub(crate) mod mirror;
 mod properties;
 mod providers;
 mod retention;
@@ -36,6 +37,7 @@ use store_adapter::volume::Reserve;
 
 pub(crate) use self::cluster::ClusterConfig;
 pub use self::listeners::{Endpoint, ListenerConfig};
+pub use self::properties::parse as parse_properties;
 pub use self::rules::{CompactionRules, RetentionRules, TimestampType, TopicRules, WHOLE};
 pub use self::services::{BrokerConfig, CleanerConfig, Limits, StoreKind};
 pub(crate) use self::settings::check_value;
@@ -112,6 +114,7 @@ impl Config {
             return Err(settings.refuse("cluster.id", "at most 255 printable characters"));
         }
         ClusterConfig::new(settings)?;
+        mirror::allowed_hosts(settings)?;
         let (store, data_dir) = store(settings)?;
         let admin_token = admin_token(settings)?;
         let broker = broker(settings, log_dir(&store, &data_dir))?;

@@ -7,7 +7,7 @@ const BLANKS: [char; 3] = [' ', '\t', '\u{c}'];
 ///
 /// # Errors
 /// The line with a malformed `\u` escape.
-pub(super) fn parse(text: &str) -> Result<Vec<(usize, String, String)>, String> {
+pub fn parse(text: &str) -> Result<Vec<(usize, String, String)>, String> {
     let text = text.replace("\r\n", "\n");
     let mut entries = Vec::new();
     let lines = text.split(['\n', '\r']);

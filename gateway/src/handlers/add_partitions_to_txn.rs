@@ -116,6 +116,20 @@ async fn results(
         };
         return answer(topics, code);
     }
+    let is_mirror = |topic: &str| {
+        broker
+            .topic_by_name(&text(topic))
+            .is_some_and(|it| it.is_mirror)
+    };
+    if topics.iter().any(|topic| is_mirror(&topic.name)) {
+        return answer(topics, |topic, _| {
+            if is_mirror(topic) {
+                ResponseError::PolicyViolation.code()
+            } else {
+                ResponseError::OperationNotAttempted.code()
+            }
+        });
+    }
     match outside(broker, asked, client, &partitions).await {
         Ok(outside) => answer(topics, |topic, partition| {
             if has(&outside, topic, partition) {

@@ -11,15 +11,16 @@ use kafka_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
 
 use super::shared::config_resource::{self, Change, Refusal};
+use super::shared::mirror;
 use crate::broker::Broker;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,
-    _context: &RequestContext,
+    context: &RequestContext,
     request: AlterConfigsRequest,
 ) -> Staged<ApiResponse> {
-    let broker = broker.clone();
+    let (broker, context) = (broker.clone(), context.clone());
     Staged::Later(Box::pin(async move {
         let named = request.resources.iter();
         let named = named.map(|one| (one.resource_type, &one.resource_name));
@@ -34,7 +35,7 @@ pub(crate) fn handle(
             {
                 Err(config_resource::once_only())
             } else {
-                one(&broker, &asked, request.validate_only).await
+                one(&broker, &context, &asked, request.validate_only).await
             };
             if let Err(refusal) = outcome {
                 result.error_code = refusal.code.code();
@@ -48,10 +49,12 @@ pub(crate) fn handle(
 
 async fn one(
     broker: &Broker,
+    context: &RequestContext,
     asked: &AlterConfigsResource,
     validate_only: bool,
 ) -> Result<(), Refusal> {
     let entries = asked.configs.iter();
+    mirror::authorize_configs(broker, context, entries.clone().map(|entry| &entry.name))?;
     config_resource::check_entries(entries.map(|entry| (&entry.name, entry.value.is_some())))?;
     let configs = asked.configs.iter().filter_map(|entry| {
         let value = entry.value.as_ref()?;

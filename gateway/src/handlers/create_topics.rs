@@ -16,6 +16,8 @@ use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use kafka_protocol::protocol::StrBytes;
 
 use super::describe_configs::in_force;
+use super::shared::config_resource::Refusal;
+use super::shared::mirror;
 use crate::broker::{Broker, NewTopic, TopicError};
 use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
@@ -28,7 +30,7 @@ pub(crate) fn handle(
     context: &RequestContext,
     request: CreateTopicsRequest,
 ) -> Staged<ApiResponse> {
-    let broker = broker.clone();
+    let (broker, context) = (broker.clone(), context.clone());
     let with_configs = context.version >= 5 && request.topics.len() <= DESCRIBED_MAX;
     Staged::Later(Box::pin(async move {
         let mut named = BTreeMap::new();
@@ -40,13 +42,22 @@ pub(crate) fn handle(
             let name = topic.name.clone();
             let outcome = match named.remove(&name) {
                 None => continue,
-                Some(1) => create(&broker, topic, request.validate_only, with_configs).await,
+                Some(1) => {
+                    create(
+                        &broker,
+                        &context,
+                        topic,
+                        request.validate_only,
+                        with_configs,
+                    )
+                    .await
+                }
                 Some(_) => Err(Refusal::new(
                     ResponseError::InvalidRequest,
                     "Duplicate topic name.",
                 )),
             };
-            let mut result = outcome.unwrap_or_else(Refusal::into_result);
+            let mut result = outcome.unwrap_or_else(rejected);
             result.name = name;
             response.topics.push(result);
         }
@@ -54,37 +65,25 @@ pub(crate) fn handle(
     }))
 }
 
-struct Refusal {
-    code: ResponseError,
-    message: String,
-}
-
-impl Refusal {
-    fn new(code: ResponseError, message: impl Into<String>) -> Self {
-        Self {
-            code,
-            message: message.into(),
-        }
-    }
-
-    fn into_result(self) -> CreatableTopicResult {
-        let mut result = CreatableTopicResult::default();
-        result.error_code = self.code.code();
-        result.error_message = Some(StrBytes::from_string(self.message));
-        result.num_partitions = -1;
-        result.replication_factor = -1;
-        result.configs = Some(Vec::new());
-        result
-    }
+fn rejected(refusal: Refusal) -> CreatableTopicResult {
+    let mut result = CreatableTopicResult::default();
+    result.error_code = refusal.code.code();
+    result.error_message = Some(StrBytes::from_string(refusal.message));
+    result.num_partitions = -1;
+    result.replication_factor = -1;
+    result.configs = Some(Vec::new());
+    result
 }
 
 async fn create(
     broker: &Arc<Broker>,
+    context: &RequestContext,
     asked: CreatableTopic,
     validate_only: bool,
     with_configs: bool,
 ) -> Result<CreatableTopicResult, Refusal> {
     let refuse = |error: TopicError| Refusal::new(error_code::topic(&error), error.to_string());
+    mirror::authorize_configs(broker, context, asked.configs.iter().map(|one| &one.name))?;
     // In Kafka's order: the name, the configs, the partitions.
     broker.check_topic_name(&asked.name).map_err(refuse)?;
     let configs = configs(&asked)?;

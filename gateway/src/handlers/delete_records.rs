@@ -125,7 +125,7 @@ async fn one(broker: &Broker, topic: &TopicName, asked: &DeleteRecordsPartition)
         .ok_or(ResponseError::UnknownTopicOrPartition)?
         .map_err(|error| error_code::unavailable_partition(&error))?;
     // Of each key the newest record is to stay.
-    if hosted.rules.compact && !hosted.rules.delete {
+    if (hosted.rules.compact && !hosted.rules.delete) || hosted.is_mirror {
         return Err(ResponseError::PolicyViolation);
     }
     let trimmed = partition.delete_records(asked.offset).await;

@@ -22,8 +22,9 @@ use super::{bounded, text};
 use crate::broker::Broker;
 use crate::config::keys::kafka::{self, KAFKA_KEYS, KafkaKey};
 use crate::config::keys::{self, Effect, Key, Kind, ranges};
+use crate::config::mirror::is_mirror_config;
 use crate::config::topic_config::TOPIC_KEYS;
-use crate::config::topic_config::keys::{ConfigType, INTERNAL, TopicKey, find_dynamic};
+use crate::config::topic_config::keys::{ConfigType, TopicKey, UNLISTED, find_dynamic};
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 /// Where a value comes from, by Kafka's codes.
@@ -145,11 +146,8 @@ fn describe(broker: &Broker, asked: &Asked) -> Result<Vec<Described>, Refusal> {
                 let message = "This server does not host this topic-partition.";
                 Refusal::new(ResponseError::UnknownTopicOrPartition, message)
             })?;
-            let internal = topic
-                .configs
-                .contains_key(INTERNAL.name)
-                .then_some(&INTERNAL);
-            let rows = TOPIC_KEYS.iter().chain(internal);
+            let is_set = |key: &&TopicKey| topic.configs.contains_key(key.name);
+            let rows = TOPIC_KEYS.iter().chain(UNLISTED.iter().filter(is_set));
             Ok(rows
                 .map(|key| of_topic(broker, &topic.configs, key))
                 .collect())
@@ -206,7 +204,7 @@ fn of_topic(broker: &Broker, configs: &BTreeMap<String, String>, key: &TopicKey)
         name: key.name.into(),
         config_type: key.config_type,
         documentation: Cow::Borrowed(key.doc),
-        read_only: false,
+        read_only: is_mirror_config(key.name),
         values,
         bare_default: key.broker.is_none(),
     }

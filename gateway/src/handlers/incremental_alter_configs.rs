@@ -15,6 +15,7 @@ use kafka_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterC
 use kafka_protocol::protocol::StrBytes;
 
 use super::shared::config_resource::{self, Change, Refusal};
+use super::shared::mirror;
 use crate::broker::Broker;
 use crate::config::topic_config::ConfigOp;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
@@ -26,10 +27,10 @@ const SUBTRACT: i8 = 3;
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,
-    _context: &RequestContext,
+    context: &RequestContext,
     request: IncrementalAlterConfigsRequest,
 ) -> Staged<ApiResponse> {
-    let broker = broker.clone();
+    let (broker, context) = (broker.clone(), context.clone());
     Staged::Later(Box::pin(async move {
         let named = request.resources.iter();
         let named = named.map(|one| (one.resource_type, &one.resource_name));
@@ -44,7 +45,7 @@ pub(crate) fn handle(
             {
                 Err(config_resource::once_only())
             } else {
-                one(&broker, &asked, request.validate_only).await
+                one(&broker, &context, &asked, request.validate_only).await
             };
             if let Err(refusal) = outcome {
                 result.error_code = refusal.code.code();
@@ -58,10 +59,12 @@ pub(crate) fn handle(
 
 async fn one(
     broker: &Broker,
+    context: &RequestContext,
     asked: &AlterConfigsResource,
     validate_only: bool,
 ) -> Result<(), Refusal> {
     let entries = asked.configs.iter();
+    mirror::authorize_configs(broker, context, entries.clone().map(|entry| &entry.name))?;
     config_resource::check_entries(entries.map(|entry| {
         let has_value = entry.config_operation == DELETE || entry.value.is_some();
         (&entry.name, has_value)

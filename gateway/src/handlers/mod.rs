@@ -27,6 +27,7 @@ mod fetch;
 mod find_coordinator;
 mod forward;
 mod heartbeat;
+mod import;
 mod incremental_alter_configs;
 mod init_producer_id;
 mod join_group;
@@ -99,6 +100,9 @@ async fn handle(
     request: ApiRequest,
 ) -> Staged<ApiResponse> {
     match request {
+        ApiRequest::Produce(request) if import::is_import(context, &request) => {
+            import::handle(broker, context, *request).await
+        }
         ApiRequest::Produce(request) => produce::handle(broker, context, *request).await,
         ApiRequest::Fetch(request) => fetch::handle(broker, context, &request),
         ApiRequest::ListOffsets(request) => list_offsets::handle(broker, context, *request),

@@ -295,7 +295,12 @@ fn find_topics(
             broker.find_topic(&topic.name).map_err(error_code::no_topic)
         }
     };
-    topics.iter().map(find).collect()
+    let writable = |hosted: Arc<HostedTopic>| {
+        (!hosted.is_mirror)
+            .then_some(hosted)
+            .ok_or(ResponseError::PolicyViolation)
+    };
+    topics.iter().map(|topic| writable(find(topic)?)).collect()
 }
 
 /// Partitions that are named more than once.

@@ -109,6 +109,9 @@ fn queue(
         return Err(ResponseError::InvalidRequest);
     }
     let hosted = broker.find_topic(topic).map_err(error_code::no_topic)?;
+    if hosted.is_mirror {
+        return Err(ResponseError::PolicyViolation);
+    }
     let led = hosted
         .partition(partition)
         .ok_or(ResponseError::UnknownTopicOrPartition)?

@@ -1,10 +1,12 @@
 //! The tower layers of the request stack, one per file. A concern that applies to every request
 //! belongs here; `stack.rs` sets their order.
 //!
-//! Their futures are named and `Unpin`, because the innermost one is boxed: no layer allocates.
+//! Their futures are named and `Unpin`, because the innermost one is boxed: no layer allocates,
+//! except when an injected fault fires.
 
 pub mod admit;
 pub mod dispatch;
+pub(crate) mod faults;
 pub mod guard_decode;
 pub mod observe;
 pub(crate) mod request;

@@ -140,6 +140,17 @@ impl Partition {
         meta: BatchMeta,
         admitted: Admitted,
     ) -> Ticket {
+        self.queue_at(meta.append_ms, state, stamped, meta, admitted)
+    }
+
+    pub(super) fn queue_at(
+        self: &Arc<Self>,
+        append_ms: i64,
+        state: &mut State,
+        stamped: StampedBatch,
+        meta: BatchMeta,
+        admitted: Admitted,
+    ) -> Ticket {
         let (base_offset, last_offset) = (meta.base_offset, meta.last_offset);
         let bytes = stamped.total_len() as u64;
         state.producers.queue(meta);
@@ -148,7 +159,7 @@ impl Partition {
             log: self.id,
             epoch: self.epoch(),
             expect_end: base_offset,
-            append_ms: meta.append_ms,
+            append_ms,
             batch: stamped,
         })]);
         let work = Work::Append {
@@ -214,7 +225,17 @@ impl State {
         }
     }
 
+    /// A promoted mirror takes no write until its imported transactions are aborted: a producer
+    /// with the same id would join one of them.
     pub(super) fn may_append(&self) -> Result<(), AppendError> {
+        self.is_open()?;
+        match self.producers.imported_txns().next() {
+            None => Ok(()),
+            Some(_) => Err(AppendError::Settling),
+        }
+    }
+
+    pub(super) fn is_open(&self) -> Result<(), AppendError> {
         match &self.status {
             Status::Open => Ok(()),
             Status::Settling => Err(AppendError::Settling),

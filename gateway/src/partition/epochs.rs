@@ -1,7 +1,7 @@
 //! Where leader epochs end. The log itself is the history: every batch carries the epoch under
 //! which it was appended, and epochs only grow along a log, so halving finds the place.
 
-use store_adapter::batch::BatchHeader;
+use store_adapter::batch::{BatchHeader, IMPORTED_EPOCH};
 use store_adapter::store::StoreError;
 
 use super::{ListedOffset, Partition, ReadError, Visible, caught_up};
@@ -102,7 +102,8 @@ impl Partition {
                 high = behind.min(middle);
             } else {
                 low = last + 1;
-                floor = at;
+                // Imported batches belong to no epoch, and clients take -1 for a truncation.
+                floor = if at == IMPORTED_EPOCH { epoch } else { at };
             }
         }
         Ok(EpochEnd {

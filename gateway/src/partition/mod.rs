@@ -18,6 +18,7 @@ mod compaction;
 mod epochs;
 mod error;
 mod guard;
+mod import;
 mod judge;
 mod lane;
 #[cfg(test)]
@@ -60,6 +61,7 @@ pub use compaction::{
 pub use epochs::EpochEnd;
 pub use error::{AppendError, ReadError};
 pub use guard::{Guard, Opening};
+pub(crate) use import::ImportError;
 pub use judge::UNPACKED_ON_WORKER_MAX;
 pub use lane::Lane;
 pub use marker::Marker;

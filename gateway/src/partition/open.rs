@@ -10,7 +10,7 @@ use std::time::Duration;
 use coordinator::machine::producer::{BatchMeta, Image, MarkerInfo, ProducerStates};
 use coordinator::volume::format::Restored;
 use parking_lot::Mutex;
-use store_adapter::batch::BatchHeader;
+use store_adapter::batch::{BatchHeader, IMPORTED_EPOCH};
 use store_adapter::control::EndTxnMarker;
 use store_adapter::fault::{Fault, planted};
 use store_adapter::ids::{LeaderEpoch, LogId};
@@ -359,14 +359,20 @@ fn meta(id: LogId, batch: &StoredBatch) -> Result<BatchMeta, StoreError> {
         path: format!("log {id}"),
         why: format!("invalid batch at offset {}: {error}", batch.base_offset),
     })?;
-    let marker = if header.is_control() {
-        EndTxnMarker::read(&batch.bytes).map(|marker| MarkerInfo {
-            commit: marker.commit,
-            coordinator_epoch: marker.coordinator_epoch,
-            txn_seq: marker.txn_seq,
-        })
+    Ok(stored_meta(&header, &batch.bytes, batch.append_ms))
+}
+
+/// What producer state needs to know of a batch as it is stored.
+pub(super) fn stored_meta(header: &BatchHeader, bytes: &[u8], append_ms: i64) -> BatchMeta {
+    let marker = EndTxnMarker::read(bytes).map(|marker| MarkerInfo {
+        commit: marker.commit,
+        coordinator_epoch: marker.coordinator_epoch,
+        txn_seq: marker.txn_seq,
+    });
+    let meta = BatchMeta::from_header(header, append_ms, marker);
+    if header.leader_epoch == IMPORTED_EPOCH {
+        meta.imported()
     } else {
-        None
-    };
-    Ok(BatchMeta::from_header(&header, batch.append_ms, marker))
+        meta
+    }
 }

@@ -97,7 +97,9 @@ impl Partition {
         state.producers.trim(bounds.start);
         self.visible.send_modify(|visible| {
             visible.log_start = visible.log_start.max(bounds.start);
-            visible.last_stable = visible.last_stable.max(visible.log_start);
+            // The trim may have ended an imported transaction.
+            let last_stable = state.producers.last_stable_offset(visible.high_watermark);
+            visible.last_stable = visible.last_stable.max(last_stable).max(visible.log_start);
         });
     }
 }

@@ -7,6 +7,7 @@ pub mod answer_budget;
 pub mod api;
 pub(crate) mod error_name;
 pub mod features;
+pub mod import;
 pub(crate) mod re2;
 pub mod request_budget;
 pub(crate) mod topic_error;

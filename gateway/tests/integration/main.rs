@@ -4,6 +4,7 @@ mod corpus;
 #[allow(clippy::panic, reason = "a fuzz target reports by panicking")]
 #[path = "../../../tests/fuzz/harness.rs"]
 mod harness;
+mod migration;
 mod mutations;
 mod process;
 mod sockets;

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use admin_api::TxnViews;
 use admin_api::views::{
     Bounds, BoxFuture, ClusterViews, HistoryView, HoldView, IdPattern, Job, KafkaCode, Look,
     NoPartition, PartitionView, Pass,
 };
+use admin_api::{Faults, TxnViews};
 use coordinator::machine::group::GroupError;
 use coordinator::machine::group::offsets::OffsetTable;
 use coordinator::machine::txn::{Session, TxnEntry, TxnError};
@@ -26,12 +26,14 @@ use store_adapter::volume::Volume;
 use tokio::sync::{mpsc, oneshot};
 
 use super::cluster::Cluster;
+use crate::app::boot::Running;
 use crate::app::sockets::host_and_port;
 use crate::broker::txns::history::History;
 use crate::broker::txns::hold::{Hold, Holds};
 use crate::broker::{Broker, NoTopic};
 use crate::handlers::error_code;
 use crate::handlers::list_transactions;
+use crate::layers::faults::Injector;
 use crate::metrics::error_name;
 use crate::partition::Partition;
 
@@ -49,6 +51,7 @@ pub(crate) struct Transactions {
     broker: Arc<Broker>,
     history: Arc<History>,
     holds: Arc<Holds>,
+    faults: Option<Arc<Injector>>,
     files: IoTask,
     cluster: Option<Cluster>,
     /// What takes long, for a thread of its own.
@@ -56,20 +59,15 @@ pub(crate) struct Transactions {
 }
 
 impl Transactions {
-    pub(crate) fn new(
-        env: &Env,
-        broker: &Arc<Broker>,
-        volume: Arc<dyn Volume>,
-        history: &Arc<History>,
-        holds: &Arc<Holds>,
-    ) -> Arc<Self> {
+    pub(crate) fn new(env: &Env, running: &Running, faults: Option<Arc<Injector>>) -> Arc<Self> {
         Arc::new(Self {
             env: env.clone(),
-            broker: Arc::clone(broker),
-            history: Arc::clone(history),
-            holds: Arc::clone(holds),
-            files: IoTask::start(env, volume),
-            cluster: Cluster::of(broker),
+            broker: Arc::clone(&running.broker),
+            history: Arc::clone(&running.history),
+            holds: Arc::clone(&running.holds),
+            faults,
+            files: IoTask::start(env, running.node.volume()),
+            cluster: Cluster::of(&running.broker),
             jobs: start_worker(env),
         })
     }
@@ -194,7 +192,8 @@ impl TxnViews for Transactions {
     fn held_back(&self, max: usize) -> (Vec<(String, i32)>, usize) {
         let mut found = Vec::new();
         let mut count = 0;
-        for topic in self.broker.topics() {
+        // A mirror's open transactions belong to its source.
+        for topic in self.broker.topics().iter().filter(|topic| !topic.is_mirror) {
             for (index, partition) in (0..).zip(&topic.partitions) {
                 let visible = partition.visible();
                 if visible.last_stable < visible.high_watermark && partition.elsewhere().is_none() {
@@ -280,6 +279,10 @@ impl TxnViews for Transactions {
 
     fn holds(&self) -> Vec<HoldView> {
         self.holds.list().into_iter().map(hold_view).collect()
+    }
+
+    fn faults(&self) -> Option<&dyn Faults> {
+        Some(self.faults.as_deref()?)
     }
 
     fn cluster(&self) -> Option<&dyn ClusterViews> {

@@ -95,6 +95,13 @@ impl Holds {
         Some(hold)
     }
 
+    /// A number for a fault of another kind.
+    pub(crate) fn next_number(&self) -> u64 {
+        let mut rules = self.rules.lock();
+        rules.last += 1;
+        rules.last
+    }
+
     /// Releases what one hold held; whether there was one of that number.
     pub fn release(&self, number: u64) -> bool {
         let found = self.rules.lock().by_number.remove(&number).is_some();

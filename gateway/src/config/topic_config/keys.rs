@@ -2,6 +2,7 @@
 
 use super::served;
 use crate::config::TopicRules;
+use crate::protocol::import::{COPIED_CONFIG, PROMOTED_CONFIG, SOURCE_CONFIG};
 
 /// The types of configs, by their codes in DescribeConfigs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -185,12 +186,37 @@ keys! {
 
 /// The row of a name.
 pub fn find(name: &str) -> Option<&'static TopicKey> {
-    let mut all = TOPIC_KEYS.iter().chain([&INTERNAL]);
+    let mut all = TOPIC_KEYS.iter().chain(UNLISTED);
     all.find(|key| key.name == name)
 }
 
-/// Kafka accepts it, but lists it only where it is set.
-pub(crate) const INTERNAL: TopicKey = TopicKey {
+/// Configs that are described only where they are set.
+pub(crate) const UNLISTED: &[TopicKey] = &[
+    INTERNAL,
+    TopicKey {
+        name: SOURCE_CONFIG,
+        config_type: ConfigType::String,
+        doc: "The cluster id and topic id that this topic mirrors. Set when the topic is created.",
+        usage: Use::Rules(|_, _| Ok(())),
+        ..INTERNAL
+    },
+    TopicKey {
+        name: COPIED_CONFIG,
+        config_type: ConfigType::String,
+        doc: "The sum of this mirror's end offsets when it was promoted.",
+        usage: Use::Rules(|_, _| Ok(())),
+        ..INTERNAL
+    },
+    TopicKey {
+        name: PROMOTED_CONFIG,
+        config_type: ConfigType::Boolean,
+        doc: "Whether this mirror has become an ordinary, writable topic. It cannot be unset.",
+        usage: Use::Rules(|_, value| (value == "true").then_some(()).ok_or("must be true".into())),
+        ..INTERNAL
+    },
+];
+
+const INTERNAL: TopicKey = TopicKey {
     name: "internal.segment.bytes",
     config_type: ConfigType::Int,
     default: "",

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use kafka_protocol::error::ResponseError;
+use store_adapter::batch::HEADER_LEN;
 use tokio::sync::watch;
 
 use super::{FEW, Limits, Target};
@@ -14,6 +15,7 @@ use crate::handlers::error_code;
 use crate::partition::{EpochEnd, Isolation, Partition, Visible};
 use crate::protocol::admitted::Admitted;
 use crate::protocol::answer_budget::{AnswerBudget, Room};
+use crate::protocol::import::SOURCE_CONFIG;
 use crate::protocol::wire::fetch::FetchPartitionReply;
 use crate::protocol::wire::segment::Segment;
 
@@ -219,7 +221,8 @@ async fn read_all(targets: &[Target], limits: Limits, records: bool) -> Vec<Fetc
             }
             Err(code) => Err(*code),
         };
-        let reply = reply.unwrap_or_else(|code| failed(target.key.partition, code));
+        let reply =
+            reply.unwrap_or_else(|code| FetchPartitionReply::failed(target.key.partition, code));
         let bytes: usize = reply.records.iter().map(Segment::len).sum();
         any |= bytes > 0;
         left = left.saturating_sub(bytes);
@@ -265,6 +268,13 @@ async fn read_one(
     let outcome = outcome.map_err(|error| error_code::read(&error))?;
     let mut reply = reply(target.key.partition, outcome.visible, isolation);
     reply.records = outcome.batches.into_iter().map(Segment::from).collect();
+    let topic = target.topic.as_ref();
+    if topic.is_some_and(|topic| topic.configs.contains_key(SOURCE_CONFIG)) {
+        // Empty batches fill the source's gaps. Only the last one is needed, to advance the reader.
+        let last = reply.records.pop();
+        reply.records.retain(|batch| batch.len() > HEADER_LEN);
+        reply.records.extend(last);
+    }
     reply.aborted_transactions = outcome.aborted;
     Ok(reply)
 }
@@ -297,20 +307,6 @@ fn reply(partition: i32, visible: Visible, isolation: Isolation) -> FetchPartiti
         diverging_epoch: None,
         current_leader: None,
         aborted_transactions: (isolation == Isolation::ReadCommitted).then(Vec::new),
-        records: Vec::new(),
-    }
-}
-
-fn failed(partition: i32, code: ResponseError) -> FetchPartitionReply {
-    FetchPartitionReply {
-        partition,
-        error_code: code.code(),
-        high_watermark: -1,
-        last_stable_offset: -1,
-        log_start_offset: -1,
-        diverging_epoch: None,
-        current_leader: None,
-        aborted_transactions: None,
         records: Vec::new(),
     }
 }

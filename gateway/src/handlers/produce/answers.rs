@@ -21,6 +21,10 @@ pub(super) fn failed(code: ResponseError, log_start: Option<i64>) -> PartitionPr
 
 pub(super) fn refused(refusal: Refusal) -> PartitionProduceResponse {
     match refusal {
+        Refusal::Code(code @ ResponseError::PolicyViolation) => {
+            let why = "The topic is a read-only mirror until `fencepost mirror --promote` is run.";
+            failed(code, None).with_error_message(Some(StrBytes::from_static_str(why)))
+        }
         Refusal::Code(code) => failed(code, None),
         Refusal::Invalid(error, log_start) => {
             let mut response = failed(error_code::validate(&error), log_start);

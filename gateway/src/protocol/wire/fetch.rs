@@ -1,6 +1,7 @@
 //! The Fetch response: stored bytes are sent as they are, by reference.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 use smallvec::SmallVec;
 use uuid::Uuid;
@@ -56,6 +57,22 @@ pub struct FetchPartitionReply {
     pub aborted_transactions: Option<Vec<(i64, i64)>>,
     /// Whole batches, exactly as stored.
     pub records: Vec<Segment>,
+}
+
+impl FetchPartitionReply {
+    pub(crate) fn failed(partition: i32, code: ResponseError) -> Self {
+        Self {
+            partition,
+            error_code: code.code(),
+            high_watermark: -1,
+            last_stable_offset: -1,
+            log_start_offset: -1,
+            diverging_epoch: None,
+            current_leader: None,
+            aborted_transactions: None,
+            records: Vec::new(),
+        }
+    }
 }
 
 /// Batches of at least so many bytes are sent by reference; smaller ones are copied, because an

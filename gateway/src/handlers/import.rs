@@ -1,0 +1,138 @@
+//! Imports into mirror topics: Produce requests as `protocol::import` describes them.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
+use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
+use store_adapter::batch::{Batch, BatchError, BatchHeader};
+use tokio::sync::oneshot;
+
+use super::shared::config_resource::Refusal;
+use super::shared::mirror;
+use super::{error_code, text};
+use crate::broker::{Broker, HostedTopic};
+use crate::partition::{AppendError, ImportError};
+use crate::protocol::admitted::Admitted;
+use crate::protocol::api::{ApiResponse, CloseReason, RequestContext, Staged};
+use crate::protocol::import::{ABORT_TAG, ACKS, LOG_START_TAG, SOURCE_CONFIG, VERSION};
+
+pub(super) fn is_import(context: &RequestContext, request: &ProduceRequest) -> bool {
+    request.acks == ACKS && context.version == VERSION
+}
+
+/// Completes the import in the first stage, so that those of a connection keep their order.
+pub(super) async fn handle(
+    broker: &Arc<Broker>,
+    context: &RequestContext,
+    request: ProduceRequest,
+) -> Staged<ApiResponse> {
+    let import = Import {
+        allowed: mirror::authorize(broker, context),
+        broker: Arc::clone(broker),
+        admitted: context.admitted.clone(),
+    };
+    let (done, response) = oneshot::channel();
+    let task = async move {
+        let topics = join_all(request.topic_data.iter().map(|topic| import.topic(topic))).await;
+        let response = ProduceResponse::default().with_responses(topics);
+        done.send(Box::new(response)).unwrap_or_default();
+    };
+    // In a task of its own, because a trim must not be dropped half-way.
+    drop(broker.env().runtime.spawn("import", Box::pin(task)));
+    match response.await {
+        Ok(response) => Staged::Now(ApiResponse::Produce(response)),
+        Err(_) => Staged::Close(CloseReason::Internal),
+    }
+}
+
+struct Import {
+    broker: Arc<Broker>,
+    allowed: Result<(), Refusal>,
+    admitted: Admitted,
+}
+
+impl Import {
+    async fn topic(&self, topic: &TopicProduceData) -> TopicProduceResponse {
+        let hosted = self.broker.topic_by_id(topic.topic_id);
+        let one = async |data: &PartitionProduceData| {
+            let response = self.partition(hosted.as_deref(), data).await;
+            let response = response.unwrap_or_else(|refusal| {
+                PartitionProduceResponse::default()
+                    .with_error_code(refusal.code.code())
+                    .with_error_message(Some(text(&refusal.message)))
+                    .with_base_offset(-1)
+            });
+            response.with_index(data.index)
+        };
+        TopicProduceResponse::default()
+            .with_topic_id(topic.topic_id)
+            .with_partition_responses(join_all(topic.partition_data.iter().map(one)).await)
+    }
+
+    async fn partition(
+        &self,
+        topic: Option<&HostedTopic>,
+        data: &PartitionProduceData,
+    ) -> Result<PartitionProduceResponse, Refusal> {
+        self.allowed.clone()?;
+        let unknown = |code| Refusal::new(code, "no such topic or partition");
+        let topic = topic.ok_or_else(|| unknown(ResponseError::UnknownTopicId))?;
+        let partition = topic.partition(data.index);
+        let partition = partition.ok_or_else(|| unknown(ResponseError::UnknownTopicOrPartition))?;
+        let partition = partition.map_err(failed)?;
+        if !self.broker.is_current() {
+            return Err(failed(AppendError::NotLeader));
+        }
+        let tags = &data.unknown_tagged_fields;
+        let mut response = PartitionProduceResponse::default();
+        if tags.contains_key(&ABORT_TAG) && topic.configs.contains_key(SOURCE_CONFIG) {
+            partition.abort_imported().await.map_err(failed)?;
+        } else if topic.is_mirror {
+            let batches = batches(data.records.clone().unwrap_or_default())
+                .map_err(|error| Refusal::new(ResponseError::InvalidRecord, error.to_string()))?;
+            let imported = partition.import(&batches, &self.admitted).await;
+            imported.map_err(|error| match error {
+                ImportError::Append(error) => failed(error),
+                ImportError::NotAtEnd(_) => {
+                    Refusal::new(ResponseError::OffsetOutOfRange, error.to_string())
+                }
+            })?;
+            if let Some(start) = tags.get(&LOG_START_TAG).and_then(|tag| tag.first_chunk()) {
+                let end = partition.visible().high_watermark;
+                let trimmed = partition.delete_records(i64::from_be_bytes(*start).clamp(0, end));
+                trimmed.await.map_err(|error| {
+                    Refusal::new(error_code::delete_records(&error), error.to_string())
+                })?;
+            }
+            if batches.is_empty() {
+                response.log_append_time_ms = partition.last_append_ms().await.map_err(failed)?;
+            }
+        } else {
+            let why = "the topic is not a mirror, or has been promoted";
+            return Err(Refusal::new(ResponseError::PolicyViolation, why));
+        }
+        let visible = partition.visible();
+        Ok(response
+            .with_base_offset(visible.high_watermark)
+            .with_log_start_offset(visible.log_start))
+    }
+}
+
+#[allow(clippy::needless_pass_by_value, reason = "maps errors")]
+fn failed(error: AppendError) -> Refusal {
+    Refusal::new(error_code::append(&error, VERSION), error.to_string())
+}
+
+fn batches(mut records: Bytes) -> Result<Vec<Batch>, BatchError> {
+    let mut batches = Vec::new();
+    while !records.is_empty() {
+        let len = BatchHeader::read(&records)?.total_len();
+        let len = len.unwrap_or(0).min(records.len());
+        batches.push(Batch::parse(records.split_to(len))?);
+    }
+    Ok(batches)
+}

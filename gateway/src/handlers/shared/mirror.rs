@@ -1,0 +1,42 @@
+//! Who may create, fill and promote mirror topics.
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::protocol::StrBytes;
+
+use super::config_resource::Refusal;
+use super::txn_request::is_from_cluster;
+use crate::broker::Broker;
+use crate::config::mirror::{allowed_hosts, is_mirror_config};
+use crate::protocol::api::RequestContext;
+use crate::protocol::import::HOSTS_CONFIG;
+
+/// An import bypasses sequence and fence checks, so it is not open to every client.
+pub(crate) fn authorize(broker: &Broker, context: &RequestContext) -> Result<(), Refusal> {
+    let Some(peer) = context
+        .connection
+        .peer
+        .filter(|_| !is_from_cluster(context))
+    else {
+        return Ok(());
+    };
+    let peer = peer.ip().to_canonical();
+    let allowed = allowed_hosts(&broker.config().settings).unwrap_or_default();
+    if allowed.iter().any(|network| network.contains(&peer)) {
+        return Ok(());
+    }
+    let why =
+        format!("{peer} may not manage mirror topics; add it to {HOSTS_CONFIG} on every broker");
+    Err(Refusal::new(ResponseError::ClusterAuthorizationFailed, why))
+}
+
+/// The same, if a request names a mirror config.
+pub(crate) fn authorize_configs<'a>(
+    broker: &Broker,
+    context: &RequestContext,
+    mut names: impl Iterator<Item = &'a StrBytes>,
+) -> Result<(), Refusal> {
+    if names.any(|name| is_mirror_config(name)) {
+        authorize(broker, context)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,112 @@
+//! Imports into a mirror partition: batches of another cluster, unchanged and at their own offsets.
+
+use std::sync::Arc;
+
+use store_adapter::batch::{Batch, BatchHeader};
+use store_adapter::control::EndTxnMarker;
+
+use super::open::stored_meta;
+use super::{AppendError, Appended, Partition, State, Ticket, caught_up};
+use crate::protocol::admitted::Admitted;
+
+/// Why batches were not imported.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ImportError {
+    #[error("the batches do not continue from the log end offset {0}")]
+    NotAtEnd(i64),
+    #[error(transparent)]
+    Append(#[from] AppendError),
+}
+
+impl Partition {
+    /// Appends `batches`, which must continue the log without a gap, and waits until they are
+    /// durable. After an error, the log may hold any prefix of them.
+    pub(crate) async fn import(
+        self: &Arc<Self>,
+        batches: &[Batch],
+        admitted: &Admitted,
+    ) -> Result<(), ImportError> {
+        let max = self.deps.store.caps().max_append;
+        if batches.iter().any(|batch| batch.bytes().len() > max) {
+            return Err(AppendError::TooLarge.into());
+        }
+        let tickets = {
+            let mut state = self.state.lock();
+            state.is_open()?;
+            let follows = |next: i64, batch: &Batch| {
+                let header = batch.header();
+                let fits = header.base_offset == next && header.last_offset_delta >= 0;
+                header.last_offset().checked_add(1).filter(|_| fits)
+            };
+            let end = state.next_offset;
+            (batches.iter().try_fold(end, follows)).ok_or(ImportError::NotAtEnd(end))?;
+            let queue = |batch| self.queue_imported(&mut state, batch, admitted.clone());
+            batches.iter().map(queue).collect()
+        };
+        Ok(durable(tickets).await?)
+    }
+
+    /// Aborts the imported transactions that are open.
+    pub(crate) async fn abort_imported(self: &Arc<Self>) -> Result<(), AppendError> {
+        let unused = Appended {
+            base_offset: -1,
+            log_start: -1,
+            duplicate_of: None,
+        };
+        // A queued import may still open one.
+        let queued = self.wait_behind(&self.state.lock(), unused, Admitted::default());
+        queued.outcome().await?;
+        let now_ms = self.deps.env.clock.wall_ms();
+        let tickets = {
+            let mut state = self.state.lock();
+            state.is_open()?;
+            let open = state.producers.imported_txns();
+            let open: Vec<_> = open.map(|(id, entry)| (id, entry.epoch)).collect();
+            let abort = EndTxnMarker {
+                commit: false,
+                coordinator_epoch: 0,
+                txn_seq: None,
+            };
+            let queue = |(id, epoch)| {
+                let marker = abort.to_batch(id, epoch, now_ms);
+                let header = BatchHeader {
+                    base_offset: state.next_offset,
+                    ..*marker.header()
+                };
+                let marker = Batch::assemble(header, marker.imported().records());
+                self.queue_imported(&mut state, &marker, Admitted::default())
+            };
+            open.into_iter().map(queue).collect()
+        };
+        durable(tickets).await
+    }
+
+    /// When the last batch was appended, in ms since the Unix epoch; -1 for an empty log.
+    pub(crate) async fn last_append_ms(&self) -> Result<i64, AppendError> {
+        let visible = self.visible();
+        let end = visible.high_watermark;
+        if visible.log_start == end {
+            return Ok(-1);
+        }
+        let last = caught_up::read(&*self.deps.store, self.id, end - 1, 1, end).await?;
+        Ok(last.first().map_or(-1, |batch| batch.append_ms))
+    }
+
+    fn queue_imported(
+        self: &Arc<Self>,
+        state: &mut State,
+        batch: &Batch,
+        admitted: Admitted,
+    ) -> Ticket {
+        let (stamped, now_ms) = (batch.imported(), self.deps.env.clock.wall_ms());
+        let meta = stored_meta(stamped.header(), batch.bytes(), now_ms);
+        self.queue_at(now_ms, state, stamped, meta, admitted)
+    }
+}
+
+async fn durable(tickets: Vec<Ticket>) -> Result<(), AppendError> {
+    for ticket in tickets {
+        ticket.outcome().await?;
+    }
+    Ok(())
+}
