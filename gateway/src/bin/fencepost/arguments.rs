@@ -12,8 +12,10 @@ use crate::commands::completions::Completions;
 use crate::commands::configuration::{CheckConfig, Configuration};
 use crate::commands::consume::Consume;
 use crate::commands::doctor::Doctor;
+use crate::commands::fault::Fault;
 use crate::commands::group::Group;
 use crate::commands::health::Health;
+use crate::commands::migration::{Assess, Drill, Mirror, Verify};
 use crate::commands::produce::Produce;
 use crate::commands::store::Store;
 use crate::commands::topic::Topic;
@@ -34,6 +36,8 @@ pub(super) struct Arguments {
 pub(super) enum Command {
     /// Run a broker (the default command)
     Serve(Serve),
+    /// Report what would work, differ or block if a Kafka cluster moved to Fencepost
+    Assess(Assess),
     /// Validate a configuration and show the origin and effect of each key that is set
     CheckConfig(CheckConfig),
     /// Print a shell completion script
@@ -44,10 +48,16 @@ pub(super) enum Command {
     Consume(Consume),
     /// Diagnose client connection problems, such as unreachable advertised addresses
     Doctor(Doctor),
+    /// Run an application under faults, and check that its output stays exactly-once
+    Drill(Drill),
+    /// Inject faults into a broker's requests
+    Fault(Fault),
     /// Manage consumer groups and their offsets
     Group(Group),
     /// Check a broker's liveness or readiness, for example in a container health check
     Health(Health),
+    /// Copy topics and group offsets from a Kafka cluster into Fencepost, at the same offsets
+    Mirror(Mirror),
     /// Write records to a topic, one per line of input
     Produce(Produce),
     /// Inspect a stopped broker's data directory without modifying it
@@ -56,6 +66,8 @@ pub(super) enum Command {
     Topic(Topic),
     /// Inspect and abort transactions
     Txn(Txn),
+    /// Compare the topics, records and group offsets of two Kafka clusters
+    Verify(Verify),
     /// Test whether a file system is suitable for a data directory
     Volume(VolumeCommand),
 }

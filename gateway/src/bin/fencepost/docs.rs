@@ -13,8 +13,9 @@ const HEAD: &str = "# Command line
 `fencepost COMMAND --help` prints the same descriptions as this page.
 
 - `topic`, `produce`, `consume`, `group`, `txn` and `doctor` are Kafka clients. They work with any
-  Kafka broker that has a plaintext listener. They do not support SASL or TLS.
-- `health` queries the admin API of a Fencepost broker.
+  Kafka cluster, also [with TLS and SASL](migration.md#secured-clusters).
+- `assess`, `mirror`, `verify` and `drill` [test and perform a migration](migration.md).
+- `health` and `fault` use the admin API of a Fencepost broker.
 - `check-config` and `config` read the same file, environment and options as `serve`, without
   starting a broker. `check-config` also reports invalid values.
 - `store` reads a data directory and never modifies it. With `layout=kv` it reads a temporary copy
@@ -30,6 +31,8 @@ The operation was rejected or failed, or a check found a problem |
 | 2 | Invalid argument or configuration | Invalid argument or configuration |
 | 3 | | The broker is unreachable, or the connection was lost |
 | 4 | | The broker did not respond within `--timeout` |
+
+The migration commands use code 3 for a timeout too, and code 4 for an inconclusive result.
 
 Errors go to standard error. A command that fails partway still prints its results to standard
 output.

@@ -40,6 +40,11 @@ fn main() -> ExitCode {
         Command::Store(store) => ask(store.run()),
         Command::Topic(topic) => ask(topic.run()),
         Command::Txn(txn) => ask(txn.run()),
+        Command::Assess(assess) => ask(assess.run()),
+        Command::Drill(drill) => ask(drill.run()),
+        Command::Fault(fault) => ask(fault.run()),
+        Command::Mirror(mirror) => ask(mirror.run()),
+        Command::Verify(verify) => ask(verify.run()),
         Command::Volume(volume) => output::finish(volume.run()),
     }
 }

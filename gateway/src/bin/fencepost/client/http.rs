@@ -4,10 +4,10 @@ use std::error::Error as _;
 use std::io;
 use std::time::Duration;
 
-use bytes::Bytes;
-use http_body_util::{BodyExt, Empty};
+use http_body_util::BodyExt;
 use hyper::client::conn::http1;
 use hyper::header::{CONNECTION, HOST};
+use hyper::http::request::Builder;
 use hyper::{HeaderMap, Request};
 use hyper_util::rt::TokioIo;
 use store_adapter::runtime::Env;
@@ -39,25 +39,35 @@ impl Answer {
 
 /// What `address` answers to a GET of `path`, within `patience`.
 pub(crate) async fn get(address: &str, path: &str, patience: Duration) -> Result<Answer, Failure> {
+    send(address, Request::get(path), String::new(), patience).await
+}
+
+/// The same for any request.
+pub(crate) async fn send(
+    address: &str,
+    head: Builder,
+    body: String,
+    patience: Duration,
+) -> Result<Answer, Failure> {
     let env = Env::real();
     let late = env.clock.sleep(patience);
     tokio::select! {
         biased;
-        answer = Box::pin(ask(address, path)) => answer,
+        answer = Box::pin(ask(address, head, body)) => answer,
         () = late => Err(Failure::TimedOut(format!("{address}: no response within {patience:?}"))),
     }
 }
 
-async fn ask(address: &str, path: &str) -> Result<Answer, Failure> {
+async fn ask(address: &str, head: Builder, body: String) -> Result<Answer, Failure> {
     let failed = |why: &dyn std::fmt::Display| {
         Failure::Unreachable(format!("failed to reach the admin port {address}: {why}"))
     };
     let stream = TcpStream::connect(address).await;
     let stream = stream.map_err(|error| failed(&error))?;
-    let request = Request::get(path)
+    let request = head
         .header(HOST, address)
         .header(CONNECTION, "close")
-        .body(Empty::new())
+        .body(body)
         .map_err(|error| failed(&error))?;
     let answer = exchange(stream, request).await;
     answer.map_err(|error| match io_cause(&error) {
@@ -69,7 +79,7 @@ async fn ask(address: &str, path: &str) -> Result<Answer, Failure> {
 /// Sends `request` and reads at most [`ANSWER_LEN_MAX`] bytes of the response.
 async fn exchange(
     stream: impl AsyncRead + AsyncWrite,
-    request: Request<Empty<Bytes>>,
+    request: Request<String>,
 ) -> hyper::Result<Answer> {
     let (reader, writer) = tokio::io::split(stream);
     let limited = TokioIo::new(tokio::io::join(reader.take(ANSWER_LEN_MAX), writer));

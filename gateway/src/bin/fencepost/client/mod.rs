@@ -2,35 +2,35 @@
 //! both sides know, to the broker that it is meant for.
 //! Requests that several commands share belong here, and so does the client of the admin port.
 
+pub(crate) mod batches;
+pub(crate) mod configs;
+mod connection;
+pub(crate) mod cursor;
 pub(crate) mod ends;
+pub(crate) mod groups;
 pub(crate) mod http;
+pub(crate) mod remote;
+pub(crate) mod security;
 pub(crate) mod topics;
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
-use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{BufMut, Bytes, BytesMut};
 use clap::Args;
 use futures_util::future::select_ok;
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::{
-    ApiKey, ApiVersionsRequest, FindCoordinatorRequest, MetadataRequest, MetadataResponse,
-    RequestHeader, ResponseHeader,
-};
-use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, StrBytes};
+use kafka_protocol::messages::{FindCoordinatorRequest, MetadataRequest, MetadataResponse};
+use kafka_protocol::protocol::{Request, StrBytes};
 use store_adapter::runtime::{Clock, Env};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
+use self::connection::Connection;
+use self::security::Security;
 use crate::output::{Failure, check};
 
-const CLIENT_ID: &str = "fencepost";
-/// Longest answer, bytes.
-const ANSWER_LEN_MAX: usize = 128 << 20;
+pub(crate) const CLIENT_ID: &str = "fencepost";
 /// Between two tries of what a broker says will pass.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// COORDINATOR_LOAD_IN_PROGRESS.
@@ -86,15 +86,13 @@ impl fmt::Display for Key<'_> {
 /// Which cluster, and how long to wait for it.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Connect {
-    /// Comma-separated list of brokers; the first to respond is used
-    #[arg(
-        short = 'b',
-        long,
-        global = true,
-        value_name = "HOST:PORT",
-        default_value = "127.0.0.1:9092"
-    )]
-    bootstrap_server: String,
+    /// Comma-separated list of brokers; the first to respond is used [default: bootstrap.servers of
+    /// --command-config, or 127.0.0.1:9092]
+    #[arg(short = 'b', long, global = true, value_name = "HOST:PORT")]
+    bootstrap_server: Option<String>,
+    /// Java or librdkafka properties file with TLS and SASL settings
+    #[arg(long, global = true, value_name = "FILE", value_parser = Security::read)]
+    command_config: Option<Security>,
     /// Time to wait for a response, in milliseconds
     #[arg(long, global = true, value_name = "MS", default_value_t = 10_000)]
     timeout: u64,
@@ -102,9 +100,10 @@ pub(crate) struct Connect {
 
 impl Connect {
     /// A broker, and how long to wait for it, in milliseconds.
-    pub(crate) fn to(address: &str, timeout: u64) -> Self {
+    pub(crate) fn to(address: &str, security: Option<&Security>, timeout: u64) -> Self {
         Self {
-            bootstrap_server: address.to_owned(),
+            bootstrap_server: Some(address.to_owned()),
+            command_config: security.cloned(),
             timeout,
         }
     }
@@ -114,37 +113,56 @@ impl Connect {
 #[derive(Debug)]
 pub(crate) struct Client {
     bootstrap: Vec<String>,
+    security: Security,
     patience: Duration,
     clock: Arc<dyn Clock>,
     connections: BTreeMap<String, Connection>,
 }
 
-#[derive(Debug)]
-struct Connection {
-    address: String,
-    stream: TcpStream,
-    next_correlation_id: i32,
-    /// Versions that the broker knows, by api key.
-    versions: BTreeMap<i16, (i16, i16)>,
-}
-
 impl Client {
     /// A client that has not connected yet. To be made on a tokio runtime.
     pub(crate) fn new(connect: &Connect) -> Self {
-        let listed = connect.bootstrap_server.split([',', ' ', '\t']);
+        let security = connect.command_config.clone().unwrap_or_default();
+        let listed = connect
+            .bootstrap_server
+            .as_ref()
+            .or(security.bootstrap.as_ref());
+        let listed = listed.map_or("127.0.0.1:9092", String::as_str);
+        let listed = listed.split([',', ' ', '\t']);
         let listed = listed.filter(|address| !address.is_empty());
         // Kafka's clients take the form of `advertised.listeners` too.
         let bare = |address: &str| {
             address
-                .strip_prefix("PLAINTEXT://")
-                .unwrap_or(address)
+                .split_once("://")
+                .map_or(address, |it| it.1)
                 .to_owned()
         };
         Self {
             bootstrap: listed.map(bare).collect(),
+            security,
             patience: Duration::from_millis(connect.timeout),
             clock: Env::real().clock,
             connections: BTreeMap::new(),
+        }
+    }
+
+    /// Another client of the same cluster, with its own connections.
+    pub(crate) fn fork(&self) -> Self {
+        Self {
+            bootstrap: self.bootstrap.clone(),
+            security: self.security.clone(),
+            patience: self.patience,
+            clock: Arc::clone(&self.clock),
+            connections: BTreeMap::new(),
+        }
+    }
+
+    /// Adds brokers to the bootstrap list, so that the client outlives those it started with.
+    pub(crate) fn remember<'a>(&mut self, brokers: impl IntoIterator<Item = &'a String>) {
+        for broker in brokers {
+            if !self.bootstrap.contains(broker) {
+                self.bootstrap.push(broker.clone());
+            }
         }
     }
 
@@ -172,7 +190,7 @@ impl Client {
         let (clock, patience) = (Arc::clone(&self.clock), self.patience);
         let answer = async {
             let connection = self.connection(&address).await?;
-            let version = connection.version::<R>(&address, max)?;
+            let version = connection.version::<R>(max)?;
             connection.call(&build(version), version).await
         };
         let answer = within(&clock, patience, &address, answer).await;
@@ -341,8 +359,11 @@ impl Client {
                 "--bootstrap-server must list at least one HOST:PORT".to_owned(),
             ));
         }
+        let security = &self.security;
         let attempts = listed.iter().map(|address| {
-            Box::pin(async move { Ok((address.clone(), Connection::open(address).await?)) })
+            Box::pin(
+                async move { Ok((address.clone(), Connection::open(address, security).await?)) },
+            )
         });
         let first = async { select_ok(attempts).await.map(|(first, _)| first) };
         let (address, connection) =
@@ -353,7 +374,7 @@ impl Client {
 
     async fn connection(&mut self, address: &str) -> Result<&mut Connection, Failure> {
         if !self.connections.contains_key(address) {
-            let connection = Connection::open(address).await?;
+            let connection = Connection::open(address, &self.security).await?;
             self.connections.insert(address.to_owned(), connection);
         }
         let found = self.connections.get_mut(address);
@@ -374,120 +395,4 @@ async fn within<T>(
         answer = Box::pin(answer) => answer,
         () = late => Err(Failure::TimedOut(format!("{what}: no response within {patience:?}"))),
     }
-}
-
-impl Connection {
-    async fn open(address: &str) -> Result<Self, Failure> {
-        let failed = |error| Failure::Unreachable(format!("cannot connect to {address}: {error}"));
-        let stream = TcpStream::connect(address).await.map_err(failed)?;
-        stream.set_nodelay(true).map_err(failed)?;
-        let mut connection = Self {
-            address: address.to_owned(),
-            stream,
-            next_correlation_id: 0,
-            versions: BTreeMap::new(),
-        };
-        // Version 0 is answered by every broker, with every key.
-        let answer = connection.call(&ApiVersionsRequest::default(), 0).await?;
-        check(answer.error_code, || format!("ApiVersions to {address}"))?;
-        connection.versions = answer
-            .api_keys
-            .iter()
-            .map(|api| (api.api_key, (api.min_version, api.max_version)))
-            .collect();
-        Ok(connection)
-    }
-
-    /// The newest version of an api that both sides know.
-    fn version<R: Request>(&self, address: &str, most: i16) -> Result<i16, Failure> {
-        let ours = <R as Message>::VERSIONS;
-        let unknown = || {
-            let key = R::KEY;
-            let name = ApiKey::try_from(key).map_or("API".to_owned(), |api| format!("{api:?}"));
-            Failure::Refused(format!(
-                "{address} supports no compatible version of {name} (key {key})"
-            ))
-        };
-        let (min, max) = self.versions.get(&R::KEY).ok_or_else(unknown)?;
-        let version = ours.max.min(*max).min(most);
-        if version < ours.min.max(*min) {
-            return Err(unknown());
-        }
-        Ok(version)
-    }
-
-    async fn call<R: Request>(
-        &mut self,
-        request: &R,
-        version: i16,
-    ) -> Result<R::Response, Failure> {
-        let id = self.next_correlation_id;
-        self.next_correlation_id = id.wrapping_add(1);
-        let address = self.address.as_str();
-        let broken = |error: io::Error| connection_lost(address, id, &error);
-        let frame = encode(request, version, id)?;
-        self.stream.write_all(&frame).await.map_err(broken)?;
-        let length = self.stream.read_u32().await.map_err(broken)?;
-        let length = usize::try_from(length).unwrap_or(usize::MAX);
-        if length > ANSWER_LEN_MAX {
-            return Err(Failure::Unreachable(format!(
-                "{address} announced a response of {length} bytes; check that it is a plaintext \
-                 Kafka listener"
-            )));
-        }
-        // Grows with what arrives, not with what is claimed.
-        let mut body = Vec::new();
-        let mut rest = (&mut self.stream).take(u64::try_from(length).unwrap_or(0));
-        rest.read_to_end(&mut body).await.map_err(broken)?;
-        if body.len() < length {
-            let what = format!("{address} closed the connection in the middle of a response");
-            return Err(Failure::Unreachable(what));
-        }
-        decode::<R>(Bytes::from(body), version, id)
-            .map_err(|why| Failure::Unreachable(format!("invalid response from {address}: {why}")))
-    }
-}
-
-/// Describes an I/O error during the request with correlation ID `id`.
-fn connection_lost(address: &str, id: i32, error: &io::Error) -> Failure {
-    let closed = matches!(
-        error.kind(),
-        ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe
-    );
-    Failure::Unreachable(match (closed, id) {
-        // A SASL listener responds to ApiVersions and closes the connection on the next request.
-        (true, 0 | 1) => format!(
-            "{address} closed the connection. It may require SASL, which this CLI does not support"
-        ),
-        (true, _) => format!("{address} closed the connection"),
-        (false, _) => format!("connection to {address} failed: {error}"),
-    })
-}
-
-fn encode<R: Request>(request: &R, version: i16, id: i32) -> Result<Bytes, Failure> {
-    let header = RequestHeader::default()
-        .with_request_api_key(R::KEY)
-        .with_request_api_version(version)
-        .with_correlation_id(id)
-        .with_client_id(Some(StrBytes::from_static_str(CLIENT_ID)));
-    let mut frame = BytesMut::new();
-    frame.put_u32(0);
-    header
-        .encode(&mut frame, R::header_version(version))
-        .and_then(|()| request.encode(&mut frame, version))
-        .map_err(|error| Failure::Usage(format!("failed to encode the request: {error}")))?;
-    let length = u32::try_from(frame.len() - 4)
-        .map_err(|_| Failure::Usage("the request is too large".to_owned()))?;
-    frame[..4].copy_from_slice(&length.to_be_bytes());
-    Ok(frame.freeze())
-}
-
-fn decode<R: Request>(mut body: Bytes, version: i16, id: i32) -> Result<R::Response, String> {
-    let header = ResponseHeader::decode(&mut body, R::Response::header_version(version));
-    let header = header.map_err(|error| error.to_string())?;
-    if header.correlation_id != id {
-        let found = header.correlation_id;
-        return Err(format!("expected correlation ID {id}, got {found}"));
-    }
-    R::Response::decode(&mut body, version).map_err(|error| error.to_string())
 }

@@ -40,6 +40,8 @@ pub(crate) struct Named {
 /// Brokers and partitions.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Cluster {
+    /// The cluster id; empty if it has none.
+    pub(crate) id: String,
     /// Addresses of the brokers by their numbers.
     pub(crate) brokers: BTreeMap<i32, String>,
     /// The topics that were asked for.
@@ -87,7 +89,14 @@ impl Cluster {
                 }
             })
             .await?;
-        let mut cluster = Self::default();
+        let mut cluster = Self {
+            id: metadata
+                .cluster_id
+                .as_deref()
+                .unwrap_or_default()
+                .to_owned(),
+            ..Self::default()
+        };
         for broker in &metadata.brokers {
             let address = format!("{}:{}", broker.host.as_str(), broker.port);
             cluster.brokers.insert(broker.node_id.0, address);
@@ -118,8 +127,28 @@ impl Cluster {
 
     /// The partitions of a topic, in order.
     pub(crate) fn of<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = (&'a Place, &'a Held)> {
-        let places = self.partitions.iter();
-        places.filter(move |((name, _), _)| name == topic)
+        self.partitions
+            .range((topic.to_owned(), i32::MIN)..=(topic.to_owned(), i32::MAX))
+    }
+
+    /// The id of a topic; zero if it has none or does not exist.
+    pub(crate) fn topic_id(&self, topic: &str) -> Uuid {
+        self.topics
+            .get(topic)
+            .map_or_else(Uuid::nil, |topic| topic.id)
+    }
+
+    /// The leader epoch of a partition; -1 if it is unknown.
+    pub(crate) fn leader_epoch(&self, place: &Place) -> i32 {
+        self.partitions
+            .get(place)
+            .map_or(-1, |held| held.leader_epoch)
+    }
+
+    /// All partitions of these topics.
+    pub(crate) fn places<'a>(&'a self, topics: impl IntoIterator<Item = &'a String>) -> Vec<Place> {
+        let places = topics.into_iter().flat_map(|topic| self.of(topic));
+        places.map(|(place, _)| place.clone()).collect()
     }
 
     /// Address of a broker.

@@ -13,6 +13,7 @@ use tokio::net::{TcpStream, lookup_host};
 
 use super::health::{self, State};
 use crate::client::http;
+use crate::client::security::Security;
 use crate::client::{Client, Connect};
 use crate::output::{Failure, Format, Row, help, or_dash, render};
 
@@ -37,6 +38,9 @@ pub(crate) struct Doctor {
     /// this host's
     #[arg(long, value_name = "HOST:PORT")]
     admin: Option<String>,
+    /// Java or librdkafka properties file with TLS and SASL settings
+    #[arg(long, value_name = "FILE", value_parser = Security::read)]
+    command_config: Option<Security>,
     /// Time to wait for each response, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 5_000)]
     timeout: u64,
@@ -121,11 +125,16 @@ impl Doctor {
     async fn look(&self, findings: &mut Findings) -> Result<(), Failure> {
         let address = self.address.as_str();
         reach(address, self.patience(), findings).await?;
-        let mut client = Client::new(&Connect::to(address, self.timeout));
+        let mut client = Client::new(&Connect::to(
+            address,
+            self.command_config.as_ref(),
+            self.timeout,
+        ));
         let versions = match client.versions(address).await {
             Ok(versions) => versions,
             Err(failure) => {
-                let advice = "check that this is a Kafka listener without TLS";
+                let advice =
+                    "check that this is a Kafka listener; for TLS or SASL, use --command-config";
                 findings.put(
                     "api versions",
                     State::Failed,
@@ -171,7 +180,11 @@ impl Doctor {
                 findings.put(&check, State::Failed, found, Some(ADVERTISED));
                 continue;
             }
-            let mut client = Client::new(&Connect::to(&address, self.timeout));
+            let mut client = Client::new(&Connect::to(
+                &address,
+                self.command_config.as_ref(),
+                self.timeout,
+            ));
             let (state, found, advice) = match self::metadata(&mut client).await {
                 Err(failure) => (
                     State::Failed,

@@ -92,7 +92,7 @@ impl Health {
 }
 
 /// The admin port of a broker with this environment.
-fn own() -> String {
+pub(super) fn own() -> String {
     let mut settings = Settings::default();
     read_environment(&mut settings, crate::arguments::environment());
     let bound = settings.get("admin.listen").value;

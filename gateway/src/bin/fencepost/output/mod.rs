@@ -1,7 +1,7 @@
 //! What a command prints, and how it ends.
 //!
 //! Exit codes of all commands but `serve`: 0 done; 1 a finding, or refused by the broker; 2 a wrong
-//! argument; 3 the broker can't be reached; 4 no answer in time.
+//! argument; 3 the broker can't be reached; 4 no answer in time, or an inconclusive check.
 
 pub(crate) mod bytes;
 
@@ -51,6 +51,9 @@ pub(crate) enum Failure {
     /// No answer in time.
     #[error("{0}")]
     TimedOut(String),
+    /// A check could neither pass nor fail.
+    #[error("{0}")]
+    Inconclusive(String),
     /// Something was found or done all the same, and is printed.
     #[error("{why}")]
     Partly {
@@ -75,6 +78,12 @@ impl Failure {
         matches!(self, Self::Unreachable(_) | Self::TimedOut(_))
     }
 
+    /// Whether [`check`] made it of this error.
+    pub(crate) fn is(&self, error: ResponseError) -> bool {
+        let (name, code) = (gateway::metrics::error_name(error.code()), error.code());
+        matches!(self, Self::Refused(text) if text.contains(&format!(": {name} ({code})")))
+    }
+
     fn print(&self) {
         match self {
             Self::Partly { why, .. } => why.print(),
@@ -89,7 +98,7 @@ impl Failure {
             Self::Refused(_) | Self::Report(_) => 1,
             Self::Usage(_) => 2,
             Self::Unreachable(_) => 3,
-            Self::TimedOut(_) => 4,
+            Self::TimedOut(_) | Self::Inconclusive(_) => 4,
         }
     }
 }

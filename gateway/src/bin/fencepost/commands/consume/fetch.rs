@@ -9,10 +9,10 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::{BrokerId, FetchRequest, TopicName};
 
-use super::batches::{self, Look, Seen};
 use super::format::{At, Printer};
 use super::places::{Range, outside};
 use super::written;
+use crate::client::batches::{self, Look, Seen};
 use crate::client::ends::{EARLIEST, Isolation, LATEST, at};
 use crate::client::topics::{Cluster, Place, text};
 use crate::client::{Client, RETRY_PAUSE, passes};
@@ -295,16 +295,11 @@ impl Reader {
     }
 
     fn look(&self, data: &PartitionData, reading: &Reading) -> Look {
-        let aborted = data.aborted_transactions.iter().flatten();
-        let mut aborted: Vec<(i64, i64)> = aborted
-            .map(|txn| (txn.producer_id.0, txn.first_offset))
-            .collect();
-        aborted.sort_by_key(|(_, first)| *first);
         Look {
             position: reading.next,
             stop: reading.stop,
             stable: data.last_stable_offset,
-            aborted,
+            aborted: batches::aborted(data),
             shows_all: self.shows_all,
         }
     }

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use serde_json::{Map, Value};
 
-use super::batches::Seen;
+use crate::client::batches::Seen;
 use crate::output::bytes::{hex, put, unescape};
 
 /// Tokens of a format, and what they print.

@@ -3,7 +3,6 @@
 //! What was read is printed whole and flushed before the command ends, also on a signal. Memory is
 //! bounded by an answer of a broker.
 
-mod batches;
 mod fetch;
 mod format;
 mod places;

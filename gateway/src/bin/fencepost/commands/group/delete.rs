@@ -11,9 +11,9 @@ use kafka_protocol::messages::{
 };
 use serde::Serialize;
 
-use super::offsets;
 use super::scope::{self, Topics};
 use super::{Chosen, partly, text};
+use crate::client::topics::leaders;
 use crate::client::{Client, Key};
 use crate::output::{Failure, Format, Row, check, render};
 
@@ -122,7 +122,7 @@ impl DeleteOffsets {
         }
         let wanted = self.topics.wanted()?;
         let topics = scope::topics(&wanted);
-        let present = offsets::leaders(client, Some(&topics)).await?;
+        let present = leaders(client, Some(&topics)).await?;
         let mut partitions: BTreeMap<String, Vec<i32>> = BTreeMap::new();
         for (topic, partition) in scope::expand(&wanted, &present) {
             partitions.entry(topic).or_default().push(partition);

@@ -8,9 +8,11 @@ use kafka_protocol::messages::describe_groups_response::{DescribedGroup, Describ
 use kafka_protocol::protocol::Decodable;
 use serde::Serialize;
 
-use super::offsets::{self, LATEST, Place};
 use super::{Chosen, partly, scope};
+use crate::client::ends::{LATEST, at};
+use crate::client::groups;
 use crate::client::topics::Cluster;
+use crate::client::topics::Place;
 use crate::client::{Client, Key};
 use crate::output::{Failure, Format, Row, help, render};
 
@@ -59,7 +61,7 @@ impl Describe {
         let mut found = Found::default();
         let mut failed = None;
         for group in self.groups.names(client).await? {
-            let described = offsets::describe(client, &group).await?;
+            let described = groups::describe(client, &group).await?;
             if described.group_state.as_str() != "Dead" {
                 self.look(client, &group, &described, &mut found).await?;
             } else if !self.groups.all_groups {
@@ -182,7 +184,7 @@ async fn lags(
     group: &str,
     described: &DescribedGroup,
 ) -> Result<Vec<Progress>, Failure> {
-    let committed = offsets::committed(client, group).await?;
+    let committed = groups::committed(client, group, false).await?;
     let mut owners: BTreeMap<Place, &DescribedGroupMember> = BTreeMap::new();
     for member in &described.members {
         owners.extend(assigned(member).into_iter().map(|place| (place, member)));
@@ -194,7 +196,7 @@ async fn lags(
     // Nobody knows the end of a log without a leader, or of a topic that is gone.
     let leaders = Cluster::look(client, Some(&topics), false).await?.leaders();
     let led = places.iter().filter(|place| leaders.contains_key(*place));
-    let ends = offsets::at(client, &leaders, led, LATEST).await?;
+    let ends = at(client, &leaders, led, LATEST).await?;
     let rows = places.into_iter().map(|place| {
         let stored = committed.get(&place);
         let current = stored.map(|stored| stored.offset);

@@ -3,20 +3,18 @@
 mod csv;
 mod delete;
 mod describe;
-mod offsets;
-mod plan;
+pub(crate) mod plan;
 mod reset;
 mod scope;
 
 use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
-use kafka_protocol::messages::ListGroupsRequest;
-use serde::Serialize;
 
+use crate::client::groups::{Listed, list};
 use crate::client::topics::text;
 use crate::client::{Client, Connect};
-use crate::output::{Failure, Format, Row, check, help, render};
+use crate::output::{Failure, Format, Row, help, render};
 use delete::{Delete, DeleteOffsets};
 use describe::Describe;
 use reset::Reset;
@@ -101,16 +99,6 @@ impl Verb {
     }
 }
 
-#[derive(Debug, Default, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Listed {
-    group: String,
-    state: String,
-    #[serde(rename = "type")]
-    kind: String,
-    protocol_type: String,
-}
-
 impl Row for Listed {
     const HEADINGS: &'static [&'static str] = &["GROUP", "STATE", "TYPE", "PROTOCOL-TYPE"];
     fn cells(&self) -> Vec<String> {
@@ -131,54 +119,6 @@ impl List {
         rows.sort_by(|a, b| a.group.cmp(&b.group));
         Ok(rows)
     }
-}
-
-/// Groups of every broker: each knows its own only.
-async fn list(
-    client: &mut Client,
-    states: &[String],
-    types: &[String],
-) -> Result<Vec<Listed>, Failure> {
-    let mut rows = Vec::new();
-    let words = |words: &[String]| words.iter().map(|word| text(word)).collect::<Vec<_>>();
-    for broker in client.brokers().await?.into_values() {
-        let mut unsupported = None;
-        let answer = client
-            .call_loaded(
-                &broker,
-                |version| {
-                    let mut request = ListGroupsRequest::default();
-                    if version >= 4 {
-                        request = request.with_states_filter(words(states));
-                    } else if !states.is_empty() {
-                        unsupported = Some("--state");
-                    }
-                    if version >= 5 {
-                        request = request.with_types_filter(words(types));
-                    } else if !types.is_empty() {
-                        unsupported = Some("--type");
-                    }
-                    request
-                },
-                |answer| answer.error_code,
-            )
-            .await?;
-        if let Some(flag) = unsupported {
-            return Err(Failure::Refused(format!(
-                "{broker} does not support {flag}"
-            )));
-        }
-        check(answer.error_code, || {
-            format!("failed to list groups on {broker}")
-        })?;
-        rows.extend(answer.groups.iter().map(|group| Listed {
-            group: group.group_id.to_string(),
-            state: group.group_state.to_string(),
-            kind: group.group_type.to_string(),
-            protocol_type: group.protocol_type.to_string(),
-        }));
-    }
-    Ok(rows)
 }
 
 /// Groups that a verb is about.
@@ -292,7 +232,7 @@ mod tests {
     async fn listed(codes: &[i16]) -> Result<Vec<Listed>, Failure> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let mut client = Client::new(&Connect::to(&address, 30_000));
+        let mut client = Client::new(&Connect::to(&address, None, 30_000));
         tokio::select! {
             listed = list(&mut client, &[], &[]) => listed,
             () = serve(listener, codes) => panic!("it was left"),

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::csv::{self, Row};
-use super::offsets::Place;
+use crate::client::topics::Place;
 
 /// New offsets, by the group that their row names.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -123,7 +123,7 @@ impl Plan {
 }
 
 /// One line of a plan; `group` where there are several.
-pub(super) fn line(group: Option<&str>, topic: &str, partition: i32, offset: i64) -> String {
+pub(crate) fn line(group: Option<&str>, topic: &str, partition: i32, offset: i64) -> String {
     let group = group.map_or_else(String::new, |group| csv::text_field(group) + ",");
     format!("{group}{topic},{partition},{offset}\n")
 }

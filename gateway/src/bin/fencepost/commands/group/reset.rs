@@ -10,11 +10,13 @@ use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp};
 use serde::Serialize;
 
-use super::offsets::{self, Committed, EARLIEST, LATEST, Place};
 use super::plan::{self, Plan};
 use super::scope::{self, Topics};
 use super::{Chosen, partly};
 use crate::client::Client;
+use crate::client::ends::{EARLIEST, LATEST, at};
+use crate::client::groups::{self, Committed};
+use crate::client::topics::{Place, leaders};
 use crate::output::{Failure, Format, Row, check, complain, render};
 
 /// Largest file of a plan, MiB.
@@ -224,14 +226,14 @@ impl Reset {
         group: &str,
         target: &Target,
     ) -> Result<(Vec<Moved>, Option<Failure>), Failure> {
-        let described = offsets::describe(client, group).await?;
+        let described = groups::describe(client, group).await?;
         let state = described.group_state.as_str();
         if !matches!(state, "Empty" | "Dead") {
             return Err(Failure::Refused(format!(
                 "cannot reset offsets of group {group} in state {state}; stop its consumers first"
             )));
         }
-        let committed = offsets::committed(client, group).await?;
+        let committed = groups::committed(client, group, false).await?;
         let listed = match target {
             Target::Listed(plan) => plan.of(group),
             _ => BTreeMap::new(),
@@ -255,7 +257,8 @@ impl Reset {
             }
         }
         let refused = if self.execute && !moved.is_empty() {
-            Some(offsets::commit(client, group, &moved).await?)
+            let moved = moved.iter().map(|(place, offset)| (place, *offset, ""));
+            Some(groups::commit(client, group, moved).await?)
         } else {
             None
         };
@@ -278,12 +281,12 @@ impl Reset {
             self.topics.wanted()?
         };
         let topics = scope::topics(&wanted);
-        let leaders = offsets::leaders(client, Some(&topics)).await?;
+        let leaders = leaders(client, Some(&topics)).await?;
         let places = scope::expand(&wanted, &leaders);
-        let earliest = offsets::at(client, &leaders, &places, EARLIEST).await?;
-        let latest = offsets::at(client, &leaders, &places, LATEST).await?;
+        let earliest = at(client, &leaders, &places, EARLIEST).await?;
+        let latest = at(client, &leaders, &places, LATEST).await?;
         let timed = match target {
-            Target::Time(time) => offsets::at(client, &leaders, &places, *time).await?,
+            Target::Time(time) => at(client, &leaders, &places, *time).await?,
             _ => BTreeMap::new(),
         };
         let of =

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 
-use super::offsets::Place;
+use crate::client::topics::Place;
 use crate::output::Failure;
 
 /// All partitions of a topic, in a list of places.

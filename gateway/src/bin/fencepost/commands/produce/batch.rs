@@ -153,7 +153,7 @@ fn put_varint(out: &mut BytesMut, value: i64) {
 }
 
 /// The partition of a key, as Kafka's producer has it: murmur2, without the sign.
-pub(super) fn partition_of(key: &[u8], partitions: u32) -> u32 {
+pub(crate) fn partition_of(key: &[u8], partitions: u32) -> u32 {
     (murmur2(key) & 0x7fff_ffff) % partitions.max(1)
 }
 

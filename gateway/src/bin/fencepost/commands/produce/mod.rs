@@ -425,6 +425,7 @@ fn reworded(failure: &Failure, words: String) -> Failure {
     match failure {
         Failure::Usage(_) => Failure::Usage(words),
         Failure::Unreachable(_) => Failure::Unreachable(words),
+        Failure::Inconclusive(_) => Failure::Inconclusive(words),
         Failure::TimedOut(_) => Failure::TimedOut(words),
         Failure::Refused(_) | Failure::Report(_) | Failure::Partly { .. } => {
             Failure::Refused(words)

@@ -10,9 +10,9 @@ use kafka_protocol::messages::{
 };
 use serde::Serialize;
 
-use super::configs::OF_TOPIC;
 use super::{Outcome, pair, unanswered};
 use crate::client::Client;
+use crate::client::configs::OF_TOPIC;
 use crate::client::topics::text;
 use crate::output::{Failure, Row, check_said};
 

@@ -79,7 +79,7 @@ impl Verb {
             Self::Create(_) => help::<create::Creation>(),
             Self::Describe(_) => help::<show::Described>(),
             Self::Partitions(_) => help::<show::PartitionState>(),
-            Self::Configs(_) => help::<configs::Config>(),
+            Self::Configs(_) => help::<crate::client::configs::Config>(),
             Self::Alter(_) => help::<alter::Alteration>(),
             Self::Delete(_) => help::<delete::Deleted>(),
             Self::DeleteRecords(_) => help::<records::Trimmed>(),

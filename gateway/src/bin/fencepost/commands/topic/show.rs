@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use clap::Args;
 use serde::Serialize;
 
-use super::configs::{self, Source};
 use crate::client::Client;
+use crate::client::configs::{self, Source};
 use crate::client::ends::{EARLIEST, Isolation, LATEST, ask};
 use crate::client::topics::{Cluster, Held, Place};
 use crate::output::{Failure, Row, or_dash};

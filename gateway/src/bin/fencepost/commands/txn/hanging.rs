@@ -8,6 +8,7 @@ use serde::Serialize;
 use super::ids;
 use super::partitions::{self, Writer};
 use crate::client::Client;
+use crate::client::configs;
 use crate::client::topics::{Cluster, Place};
 use crate::output::{Failure, Format, Row, check, render};
 
@@ -88,6 +89,10 @@ impl FindHanging {
         let cluster = Cluster::ask(client, topics.as_deref()).await?;
         let places = self.places(&cluster)?;
         let mut hanging = self.open(client, &cluster, places).await?;
+        // The open transactions of a mirror have their coordinator in the source cluster.
+        let topics: BTreeSet<String> = hanging.iter().map(|open| open.topic.clone()).collect();
+        let configs = configs::of_each(client, &Vec::from_iter(topics)).await?;
+        hanging.retain(|open| !configs[&open.topic].as_ref().is_ok_and(configs::is_mirror));
         let producers: BTreeSet<i64> = hanging.iter().map(|open| open.producer_id).collect();
         if producers.is_empty() {
             return Ok(hanging);

@@ -1,4 +1,4 @@
-//! Reading and writing what a group needs: its description, committed offsets.
+//! Groups: their list, descriptions and committed offsets.
 
 use std::collections::BTreeMap;
 
@@ -8,14 +8,13 @@ use kafka_protocol::messages::offset_commit_request::{
 };
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::{
-    DescribeGroupsRequest, GroupId, OffsetCommitRequest, OffsetFetchRequest, OffsetFetchResponse,
-    TopicName,
+    DescribeGroupsRequest, GroupId, ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest,
+    OffsetFetchResponse, TopicName,
 };
+use serde::Serialize;
 
-use super::text;
-pub(super) use crate::client::ends::{EARLIEST, LATEST, at};
-pub(super) use crate::client::topics::{Place, leaders};
-use crate::client::{Client, Key};
+use super::topics::{Place, text};
+use super::{Client, Key};
 use crate::output::{Failure, check};
 
 /// GROUP_ID_NOT_FOUND, as DescribeGroups v6 says it.
@@ -24,7 +23,7 @@ const NOT_FOUND: i16 = 69;
 const COMMIT_BY_NAME: i16 = 9;
 
 /// The group as its coordinator sees it. One that is not there is in state Dead, without an error.
-pub(super) async fn describe(client: &mut Client, group: &str) -> Result<DescribedGroup, Failure> {
+pub(crate) async fn describe(client: &mut Client, group: &str) -> Result<DescribedGroup, Failure> {
     let answer = client
         .call_coordinator(
             Key::Group(group),
@@ -43,23 +42,26 @@ pub(super) async fn describe(client: &mut Client, group: &str) -> Result<Describ
 }
 
 /// An offset that a group has committed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Committed {
-    pub(super) offset: i64,
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Committed {
+    pub(crate) offset: i64,
     /// Leader epoch of the record before it, where the group said it.
-    pub(super) leader_epoch: Option<i32>,
+    pub(crate) leader_epoch: Option<i32>,
+    pub(crate) metadata: String,
 }
 
-/// Offsets that the group has committed.
-pub(super) async fn committed(
+/// Offsets that the group has committed. With `stable`, it fails if a transaction has staged any.
+pub(crate) async fn committed(
     client: &mut Client,
     group: &str,
+    stable: bool,
 ) -> Result<BTreeMap<Place, Committed>, Failure> {
     let answer = client
         .call_coordinator(
             Key::Group(group),
             |version| {
-                let request = OffsetFetchRequest::default();
+                let request =
+                    OffsetFetchRequest::default().with_require_stable(stable && version >= 7);
                 if version >= 8 {
                     let mut asked = OffsetFetchRequestGroup::default();
                     asked.group_id = GroupId(text(group));
@@ -77,39 +79,27 @@ pub(super) async fn committed(
         .await?;
     check(fetch_code(&answer), || format!("offsets of group {group}"))?;
     let mut offsets = BTreeMap::new();
-    let mut keep = |topic: &TopicName, partition: i32, code: i16, offset: i64, epoch: i32| {
-        check(code, || format!("offset of {}-{partition}", topic.as_str()))?;
-        let committed = Committed {
-            offset,
-            leader_epoch: Some(epoch).filter(|epoch| *epoch >= 0),
+    // The versions have different types with the same fields.
+    macro_rules! keep {
+        ($topics:expr) => {
+            for topic in $topics {
+                for p in &topic.partitions {
+                    let place = (topic.name.to_string(), p.partition_index);
+                    check(p.error_code, || {
+                        format!("offset of {}-{}", place.0, place.1)
+                    })?;
+                    let committed = Committed {
+                        offset: p.committed_offset,
+                        leader_epoch: Some(p.committed_leader_epoch).filter(|epoch| *epoch >= 0),
+                        metadata: p.metadata.as_deref().unwrap_or_default().to_owned(),
+                    };
+                    offsets.extend((committed.offset >= 0).then_some((place, committed)));
+                }
+            }
         };
-        if offset >= 0 {
-            offsets.insert((topic.to_string(), partition), committed);
-        }
-        Ok(())
-    };
-    for topic in answer.groups.iter().flat_map(|group| &group.topics) {
-        for p in &topic.partitions {
-            keep(
-                &topic.name,
-                p.partition_index,
-                p.error_code,
-                p.committed_offset,
-                p.committed_leader_epoch,
-            )?;
-        }
     }
-    for topic in &answer.topics {
-        for p in &topic.partitions {
-            keep(
-                &topic.name,
-                p.partition_index,
-                p.error_code,
-                p.committed_offset,
-                p.committed_leader_epoch,
-            )?;
-        }
-    }
+    keep!(answer.groups.iter().flat_map(|group| &group.topics));
+    keep!(&answer.topics);
     Ok(offsets)
 }
 
@@ -120,19 +110,19 @@ fn fetch_code(answer: &OffsetFetchResponse) -> i16 {
 
 /// Commits offsets for a group without members; the partitions whose offset was refused, with the
 /// code of each.
-pub(super) async fn commit(
+pub(crate) async fn commit(
     client: &mut Client,
     group: &str,
-    offsets: &BTreeMap<Place, i64>,
+    offsets: impl IntoIterator<Item = (&Place, i64, &str)>,
 ) -> Result<BTreeMap<Place, i16>, Failure> {
     let mut topics: BTreeMap<&str, Vec<OffsetCommitRequestPartition>> = BTreeMap::new();
-    for ((topic, partition), offset) in offsets {
+    for ((topic, partition), offset, metadata) in offsets {
         topics.entry(topic).or_default().push(
             OffsetCommitRequestPartition::default()
                 .with_partition_index(*partition)
-                .with_committed_offset(*offset)
+                .with_committed_offset(offset)
                 .with_committed_leader_epoch(-1)
-                .with_committed_metadata(Some(text(""))),
+                .with_committed_metadata(Some(text(metadata))),
         );
     }
     let topics: Vec<OffsetCommitRequestTopic> = topics
@@ -171,4 +161,63 @@ pub(super) async fn commit(
         refused.extend(partitions.map(|p| ((name.clone(), p.partition_index), p.error_code)));
     }
     Ok(refused)
+}
+
+/// A group as ListGroups reports it.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Listed {
+    pub(crate) group: String,
+    pub(crate) state: String,
+    #[serde(rename = "type")]
+    pub(crate) kind: String,
+    pub(crate) protocol_type: String,
+}
+
+/// Groups of every broker: each knows its own only.
+pub(crate) async fn list(
+    client: &mut Client,
+    states: &[String],
+    types: &[String],
+) -> Result<Vec<Listed>, Failure> {
+    let mut rows = Vec::new();
+    let words = |words: &[String]| words.iter().map(|word| text(word)).collect::<Vec<_>>();
+    for broker in client.brokers().await?.into_values() {
+        let mut unsupported = None;
+        let answer = client
+            .call_loaded(
+                &broker,
+                |version| {
+                    let mut request = ListGroupsRequest::default();
+                    if version >= 4 {
+                        request = request.with_states_filter(words(states));
+                    } else if !states.is_empty() {
+                        unsupported = Some("--state");
+                    }
+                    if version >= 5 {
+                        request = request.with_types_filter(words(types));
+                    } else if !types.is_empty() {
+                        unsupported = Some("--type");
+                    }
+                    request
+                },
+                |answer| answer.error_code,
+            )
+            .await?;
+        if let Some(flag) = unsupported {
+            return Err(Failure::Refused(format!(
+                "{broker} does not support {flag}"
+            )));
+        }
+        check(answer.error_code, || {
+            format!("failed to list groups on {broker}")
+        })?;
+        rows.extend(answer.groups.iter().map(|group| Listed {
+            group: group.group_id.to_string(),
+            state: group.group_state.to_string(),
+            kind: group.group_type.to_string(),
+            protocol_type: group.protocol_type.to_string(),
+        }));
+    }
+    Ok(rows)
 }

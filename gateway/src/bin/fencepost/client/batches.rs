@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use kafka_protocol::messages::fetch_response::PartitionData;
 use store_adapter::batch::{Batch, BatchHeader, HEADER_LEN};
 use store_adapter::compression::{UNPACKED_MAX, unpack};
 use store_adapter::control::EndTxnMarker;
@@ -11,7 +12,7 @@ use store_adapter::records::{Record, Records};
 
 /// What became of the transaction that a record is part of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(crate) enum Fate {
     /// It is part of none.
     None,
     /// It was committed.
@@ -24,7 +25,7 @@ pub(super) enum Fate {
 
 impl Fate {
     /// The word for it.
-    pub(super) fn word(self) -> &'static str {
+    pub(crate) fn word(self) -> &'static str {
         match self {
             Self::None => "none",
             Self::Committed => "committed",
@@ -36,81 +37,58 @@ impl Fate {
 
 /// A record as it is printed.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Seen<'a> {
+pub(crate) struct Seen<'a> {
     /// Its offset.
-    pub(super) offset: i64,
+    pub(crate) offset: i64,
     /// The record.
-    pub(super) record: Record<'a>,
+    pub(crate) record: Record<'a>,
     /// Whether the log set its timestamp.
-    pub(super) is_append_time: bool,
+    pub(crate) is_append_time: bool,
     /// Who wrote it; -1 for nobody in particular.
-    pub(super) producer_id: i64,
+    pub(crate) producer_id: i64,
     /// Epoch of the producer, or -1.
-    pub(super) producer_epoch: i16,
+    pub(crate) producer_epoch: i16,
     /// Its sequence number, or -1.
-    pub(super) sequence: i32,
+    pub(crate) sequence: i32,
     /// What became of its transaction.
-    pub(super) fate: Fate,
+    pub(crate) fate: Fate,
     /// For a marker, whether it commits.
-    pub(super) marker: Option<bool>,
+    pub(crate) marker: Option<bool>,
 }
 
 /// What is looked at, and how.
 #[derive(Debug, Clone)]
-pub(super) struct Look {
+pub(crate) struct Look {
     /// First offset that is wanted.
-    pub(super) position: i64,
+    pub(crate) position: i64,
     /// First offset that is not wanted any more.
-    pub(super) stop: i64,
+    pub(crate) stop: i64,
     /// The last stable offset.
-    pub(super) stable: i64,
+    pub(crate) stable: i64,
     /// Aborted transactions: producer id and first offset, in order of offsets.
-    pub(super) aborted: Vec<(i64, i64)>,
+    pub(crate) aborted: Vec<(i64, i64)>,
     /// Whether markers and records of aborted transactions are shown too.
-    pub(super) shows_all: bool,
+    pub(crate) shows_all: bool,
 }
 
 /// Shows every wanted record until `show` breaks off. Returns the offset to go on from.
 ///
 /// # Errors
 /// What does not decode, with the offset of its batch.
-pub(super) fn read(
+pub(crate) fn read(
     mut rest: Bytes,
     look: &Look,
     mut show: impl FnMut(&Seen<'_>) -> ControlFlow<()>,
 ) -> Result<i64, String> {
     let mut position = look.position;
-    let mut aborted = look.aborted.iter().peekable();
-    let mut aborting = BTreeSet::new();
+    let mut fates = Fates::new(&look.aborted, look.stable);
     while position < look.stop {
-        let Ok(header) = BatchHeader::read(&rest) else {
+        let Some(batch) = split(&mut rest)? else {
             break;
         };
-        let offset = header.base_offset;
-        if header.magic != 2 {
-            let magic = header.magic;
-            return Err(format!(
-                "offset {offset}: message format v{magic} is not supported"
-            ));
-        }
-        // The last batch of an answer may be cut off.
-        let len = header.total_len().filter(|len| *len >= HEADER_LEN);
-        let len = len.ok_or_else(|| format!("offset {offset}: invalid batch length"))?;
-        if len > rest.len() {
-            break;
-        }
-        let batch = Batch::parse(rest.split_to(len));
-        let batch = batch.map_err(|error| format!("offset {offset}: {error}"))?;
-        let last = header.last_offset();
-        let begun = |(_, first): &&(i64, i64)| *first <= last;
-        while let Some((producer, _)) = aborted.next_if(begun) {
-            aborting.insert(*producer);
-        }
-        let marker = EndTxnMarker::read(batch.bytes()).map(|marker| marker.commit);
-        let fate = fate(&header, marker, look, &aborting);
-        if header.is_control() && marker == Some(false) {
-            aborting.remove(&header.producer_id.0);
-        }
+        let header = batch.header();
+        let (offset, last) = (header.base_offset, header.last_offset());
+        let (fate, marker) = fates.of(header, batch.bytes());
         if last < position {
             continue;
         }
@@ -127,16 +105,88 @@ pub(super) fn read(
     Ok(position)
 }
 
-/// A marker says itself what became of its transaction, which may have no record here.
-fn fate(header: &BatchHeader, marker: Option<bool>, look: &Look, aborting: &BTreeSet<i64>) -> Fate {
-    if !header.is_transactional() {
-        Fate::None
-    } else if marker == Some(false) || aborting.contains(&header.producer_id.0) {
-        Fate::Aborted
-    } else if header.last_offset() < look.stable {
-        Fate::Committed
-    } else {
-        Fate::Pending
+/// Takes the next batch off the records of a response, whose last batch may be cut off.
+///
+/// # Errors
+/// What is wrong with it, with its offset.
+pub(crate) fn split(rest: &mut Bytes) -> Result<Option<Batch>, String> {
+    split_unchecked(rest)?.map(check_crc).transpose()
+}
+
+pub(crate) fn check_crc((header, bytes): (BatchHeader, Bytes)) -> Result<Batch, String> {
+    Batch::parse(bytes).map_err(|error| format!("offset {}: {error}", header.base_offset))
+}
+
+/// As [`split`], without checking the CRC.
+pub(crate) fn split_unchecked(rest: &mut Bytes) -> Result<Option<(BatchHeader, Bytes)>, String> {
+    // All formats have the offset and the magic byte at the same place.
+    let (Some(offset), Some(magic)) = (rest.first_chunk(), rest.get(16)) else {
+        return Ok(None);
+    };
+    let offset = i64::from_be_bytes(*offset);
+    if *magic != 2 {
+        return Err(format!(
+            "offset {offset}: message format v{magic} is not supported"
+        ));
+    }
+    let Ok(header) = BatchHeader::read(rest) else {
+        return Ok(None);
+    };
+    let len = header.total_len().filter(|len| *len >= HEADER_LEN);
+    let len = len.ok_or_else(|| format!("offset {offset}: invalid batch length"))?;
+    Ok((len <= rest.len()).then(|| (header, rest.split_to(len))))
+}
+
+/// Producer id and first offset of the aborted transactions of a response, in order of offsets.
+pub(crate) fn aborted(data: &PartitionData) -> Vec<(i64, i64)> {
+    let aborted = data.aborted_transactions.iter().flatten();
+    let mut aborted: Vec<_> = aborted
+        .map(|txn| (txn.producer_id.0, txn.first_offset))
+        .collect();
+    aborted.sort_by_key(|(_, first)| *first);
+    aborted
+}
+
+/// Tells the fates of the batches of one response, in their order.
+pub(crate) struct Fates<'a> {
+    aborted: &'a [(i64, i64)],
+    aborting: BTreeSet<i64>,
+    stable: i64,
+}
+
+impl<'a> Fates<'a> {
+    pub(crate) fn new(aborted: &'a [(i64, i64)], stable: i64) -> Self {
+        let aborting = BTreeSet::new();
+        Self {
+            aborted,
+            aborting,
+            stable,
+        }
+    }
+
+    /// The fate of the next batch and, if it is a marker, whether it commits.
+    pub(crate) fn of(&mut self, header: &BatchHeader, batch: &[u8]) -> (Fate, Option<bool>) {
+        let (producer, last) = (header.producer_id.0, header.last_offset());
+        let (begun, later) = self
+            .aborted
+            .split_at(self.aborted.partition_point(|it| it.1 <= last));
+        self.aborting
+            .extend(begun.iter().map(|(producer, _)| producer));
+        self.aborted = later;
+        let marker = EndTxnMarker::read(batch).map(|marker| marker.commit);
+        let fate = if !header.is_transactional() {
+            Fate::None
+        } else if marker == Some(false) || self.aborting.contains(&producer) {
+            Fate::Aborted
+        } else if last < self.stable {
+            Fate::Committed
+        } else {
+            Fate::Pending
+        };
+        if marker == Some(false) {
+            self.aborting.remove(&producer);
+        }
+        (fate, marker)
     }
 }
 

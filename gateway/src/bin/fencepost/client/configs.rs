@@ -1,0 +1,176 @@
+//! Configs of topics and brokers, by DescribeConfigs.
+
+use std::collections::BTreeMap;
+
+use gateway::import::{PROMOTED_CONFIG, SOURCE_CONFIG};
+use kafka_protocol::messages::DescribeConfigsRequest;
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
+use serde::Serialize;
+
+use super::Client;
+use super::topics::text;
+use crate::output::{Failure, check_said};
+
+/// The resource types of topics and brokers.
+pub(crate) const OF_TOPIC: i8 = 2;
+const OF_BROKER: i8 = 4;
+/// Resources in one request.
+const AT_ONCE: usize = 500;
+
+/// The configs of one resource, by key.
+pub(crate) type Described = BTreeMap<String, Config>;
+
+/// Where a value comes from, in Kafka's words.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
+pub(crate) enum Source {
+    #[serde(rename = "DYNAMIC_TOPIC_CONFIG")]
+    Topic,
+    #[serde(rename = "DYNAMIC_BROKER_CONFIG")]
+    Broker,
+    #[serde(rename = "DYNAMIC_DEFAULT_BROKER_CONFIG")]
+    EveryBroker,
+    #[serde(rename = "STATIC_BROKER_CONFIG")]
+    File,
+    #[serde(rename = "DEFAULT_CONFIG")]
+    Default,
+    #[default]
+    #[serde(rename = "UNKNOWN")]
+    Unknown,
+}
+
+impl Source {
+    fn new(code: i8) -> Self {
+        match code {
+            1 => Self::Topic,
+            2 => Self::Broker,
+            3 => Self::EveryBroker,
+            4 => Self::File,
+            5 => Self::Default,
+            _ => Self::Unknown,
+        }
+    }
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Topic => "DYNAMIC_TOPIC_CONFIG",
+            Self::Broker => "DYNAMIC_BROKER_CONFIG",
+            Self::EveryBroker => "DYNAMIC_DEFAULT_BROKER_CONFIG",
+            Self::File => "STATIC_BROKER_CONFIG",
+            Self::Default => "DEFAULT_CONFIG",
+            Self::Unknown => "UNKNOWN",
+        }
+    }
+}
+
+/// A config of a topic.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Config {
+    pub(crate) topic: String,
+    pub(crate) key: String,
+    /// Not there if it is a secret.
+    pub(crate) value: Option<String>,
+    pub(crate) source: Source,
+    pub(crate) read_only: bool,
+    pub(crate) documentation: Option<String>,
+}
+
+/// The value of one config.
+pub(crate) fn value<'a>(configs: &'a Described, key: &str) -> Option<&'a str> {
+    configs.get(key)?.value.as_deref()
+}
+
+/// Whether these are the configs of a mirror that has not been promoted.
+pub(crate) fn is_mirror(configs: &Described) -> bool {
+    configs.contains_key(SOURCE_CONFIG) && !configs.contains_key(PROMOTED_CONFIG)
+}
+
+/// Whether these are the configs of a compacted topic.
+pub(crate) fn is_compacted(configs: &Described) -> bool {
+    value(configs, "cleanup.policy").is_some_and(|policy| policy.contains("compact"))
+}
+
+/// Every config of `topics`, in order of topics as given and of keys.
+pub(crate) async fn of(
+    client: &mut Client,
+    topics: &[String],
+    documented: bool,
+) -> Result<Vec<Config>, Failure> {
+    let mut rows = Vec::new();
+    for (_, configs) in describe(client, None, topics, documented).await? {
+        rows.extend(configs?.into_values());
+    }
+    Ok(rows)
+}
+
+/// The configs of each topic, or why they cannot be read.
+pub(crate) async fn of_each(
+    client: &mut Client,
+    topics: &[String],
+) -> Result<BTreeMap<String, Result<Described, Failure>>, Failure> {
+    let omitted = |topic| Failure::Refused(format!("the response omits the configs of {topic}"));
+    let mut all: BTreeMap<_, _> = topics
+        .iter()
+        .map(|it| (it.clone(), Err(omitted(it))))
+        .collect();
+    all.extend(describe(client, None, topics, false).await?);
+    Ok(all)
+}
+
+/// The configs of one of the cluster's brokers.
+pub(crate) async fn of_a_broker(client: &mut Client) -> Result<Described, Failure> {
+    let none = || Failure::Refused("the cluster describes no broker".to_owned());
+    let mut outcome = Err(none());
+    for (id, address) in client.brokers().await? {
+        outcome = describe(client, Some(&address), &[id.to_string()], false).await;
+        if outcome.is_ok() {
+            break;
+        }
+    }
+    outcome?.pop().ok_or_else(none)?.1
+}
+
+/// Describes topics or, given its address, a broker.
+async fn describe(
+    client: &mut Client,
+    broker: Option<&str>,
+    names: &[String],
+    documented: bool,
+) -> Result<Vec<(String, Result<Described, Failure>)>, Failure> {
+    let (kind, word) = broker.map_or((OF_TOPIC, "topic"), |_| (OF_BROKER, "broker"));
+    let mut all = Vec::new();
+    for names in names.chunks(AT_ONCE) {
+        let resources = names.iter().map(|name| {
+            DescribeConfigsResource::default()
+                .with_resource_type(kind)
+                .with_resource_name(text(name))
+                .with_configuration_keys(None)
+        });
+        let request = DescribeConfigsRequest::default().with_resources(resources.collect());
+        let build = |version| request.with_include_documentation(documented && version >= 3);
+        for result in client.call(broker, build).await?.results {
+            let name = result.resource_name.as_str();
+            let what = || format!("configs of {word} {name}");
+            let configs = result
+                .configs
+                .iter()
+                .map(|it| (it.name.to_string(), row(name, it)));
+            let checked = check_said(result.error_code, result.error_message.as_ref(), what);
+            all.push((name.to_owned(), checked.map(|()| configs.collect())));
+        }
+    }
+    Ok(all)
+}
+
+fn row(topic: &str, config: &DescribeConfigsResourceResult) -> Config {
+    let shown = config.value.as_ref().filter(|_| !config.is_sensitive);
+    Config {
+        topic: topic.to_owned(),
+        key: config.name.to_string(),
+        value: shown.map(ToString::to_string),
+        source: Source::new(config.config_source),
+        read_only: config.read_only,
+        documentation: config.documentation.as_ref().map(ToString::to_string),
+    }
+}

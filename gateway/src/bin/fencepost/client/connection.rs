@@ -1,0 +1,157 @@
+//! One connection to a broker: set-up, framing and version negotiation.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+
+use bytes::{BufMut, Bytes, BytesMut};
+use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, RequestHeader, ResponseHeader};
+use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, StrBytes};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio_rustls::client::TlsStream;
+use tokio_util::either::Either;
+
+use super::CLIENT_ID;
+use super::security::Security;
+use crate::output::{Failure, check};
+
+/// Longest response, in bytes.
+const ANSWER_LEN_MAX: usize = 128 << 20;
+/// The most memory that is reserved for a response before it arrives.
+const RESERVED_MAX: usize = 16 << 20;
+
+#[derive(Debug)]
+pub(super) struct Connection {
+    pub(super) address: String,
+    stream: Either<TcpStream, Box<TlsStream<TcpStream>>>,
+    next_correlation_id: i32,
+    /// Versions that the broker knows, by api key.
+    pub(super) versions: BTreeMap<i16, (i16, i16)>,
+}
+
+impl Connection {
+    pub(super) async fn open(address: &str, security: &Security) -> Result<Self, Failure> {
+        let failed = |error| Failure::Unreachable(format!("cannot connect to {address}: {error}"));
+        let stream = TcpStream::connect(address).await.map_err(failed)?;
+        stream.set_nodelay(true).map_err(failed)?;
+        let stream = match &security.tls {
+            None => Either::Left(stream),
+            Some(tls) => Either::Right(Box::new(tls.connect(address, stream).await?)),
+        };
+        let mut connection = Self {
+            address: address.to_owned(),
+            stream,
+            next_correlation_id: 0,
+            versions: BTreeMap::new(),
+        };
+        // Version 0 is answered by every broker, with every key.
+        let answer = connection.call(&ApiVersionsRequest::default(), 0).await?;
+        check(answer.error_code, || format!("ApiVersions to {address}"))?;
+        connection.versions = answer
+            .api_keys
+            .iter()
+            .map(|api| (api.api_key, (api.min_version, api.max_version)))
+            .collect();
+        if let Some(sasl) = &security.sasl {
+            let signed_in = Box::pin(sasl.authenticate(&mut connection)).await;
+            signed_in.map_err(|why| {
+                Failure::Unreachable(format!("failed to authenticate to {address}: {why}"))
+            })?;
+        }
+        Ok(connection)
+    }
+
+    /// The newest version of an api that both sides know.
+    pub(super) fn version<R: Request>(&self, most: i16) -> Result<i16, Failure> {
+        let address = &self.address;
+        let ours = <R as Message>::VERSIONS;
+        let unknown = || {
+            let key = R::KEY;
+            let name = ApiKey::try_from(key).map_or("API".to_owned(), |api| format!("{api:?}"));
+            Failure::Refused(format!(
+                "{address} supports no compatible version of {name} (key {key})"
+            ))
+        };
+        let (min, max) = self.versions.get(&R::KEY).ok_or_else(unknown)?;
+        let version = ours.max.min(*max).min(most);
+        if version < ours.min.max(*min) {
+            return Err(unknown());
+        }
+        Ok(version)
+    }
+
+    pub(super) async fn call<R: Request>(
+        &mut self,
+        request: &R,
+        version: i16,
+    ) -> Result<R::Response, Failure> {
+        let id = self.next_correlation_id;
+        self.next_correlation_id = id.wrapping_add(1);
+        let address = self.address.as_str();
+        let broken = |error: io::Error| connection_lost(address, id, &error);
+        let frame = encode(request, version, id)?;
+        self.stream.write_all(&frame).await.map_err(broken)?;
+        self.stream.flush().await.map_err(broken)?;
+        let length = self.stream.read_u32().await.map_err(broken)?;
+        let length = usize::try_from(length).unwrap_or(usize::MAX);
+        if length > ANSWER_LEN_MAX {
+            return Err(Failure::Unreachable(format!(
+                "{address} announced a response of {length} bytes; check that it is a Kafka \
+                 listener, and set security.protocol in a client config file if it uses TLS"
+            )));
+        }
+        let mut body = Vec::with_capacity(length.min(RESERVED_MAX));
+        let mut rest = (&mut self.stream).take(u64::try_from(length).unwrap_or(0));
+        rest.read_to_end(&mut body).await.map_err(broken)?;
+        if body.len() < length {
+            let what = format!("{address} closed the connection in the middle of a response");
+            return Err(Failure::Unreachable(what));
+        }
+        decode::<R>(Bytes::from(body), version, id)
+            .map_err(|why| Failure::Unreachable(format!("invalid response from {address}: {why}")))
+    }
+}
+
+/// Describes an I/O error during the request with correlation ID `id`.
+fn connection_lost(address: &str, id: i32, error: &io::Error) -> Failure {
+    let closed = matches!(
+        error.kind(),
+        ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe
+    );
+    Failure::Unreachable(match (closed, id) {
+        // A SASL listener responds to ApiVersions and closes the connection on the next request.
+        (true, 0 | 1) => format!(
+            "{address} closed the connection. It may require SASL or TLS; pass a client config file"
+        ),
+        (true, _) => format!("{address} closed the connection"),
+        (false, _) => format!("connection to {address} failed: {error}"),
+    })
+}
+
+fn encode<R: Request>(request: &R, version: i16, id: i32) -> Result<Bytes, Failure> {
+    let header = RequestHeader::default()
+        .with_request_api_key(R::KEY)
+        .with_request_api_version(version)
+        .with_correlation_id(id)
+        .with_client_id(Some(StrBytes::from_static_str(CLIENT_ID)));
+    let mut frame = BytesMut::new();
+    frame.put_u32(0);
+    header
+        .encode(&mut frame, R::header_version(version))
+        .and_then(|()| request.encode(&mut frame, version))
+        .map_err(|error| Failure::Usage(format!("failed to encode the request: {error}")))?;
+    let length = u32::try_from(frame.len() - 4)
+        .map_err(|_| Failure::Usage("the request is too large".to_owned()))?;
+    frame[..4].copy_from_slice(&length.to_be_bytes());
+    Ok(frame.freeze())
+}
+
+fn decode<R: Request>(mut body: Bytes, version: i16, id: i32) -> Result<R::Response, String> {
+    let header = ResponseHeader::decode(&mut body, R::Response::header_version(version));
+    let header = header.map_err(|error| error.to_string())?;
+    if header.correlation_id != id {
+        let found = header.correlation_id;
+        return Err(format!("expected correlation ID {id}, got {found}"));
+    }
+    R::Response::decode(&mut body, version).map_err(|error| error.to_string())
+}

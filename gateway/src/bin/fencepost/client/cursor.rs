@@ -1,0 +1,223 @@
+//! Reads a stable range of one partition record by record, with the outcome of each.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+
+use bytes::Bytes;
+use store_adapter::batch::{Batch, BatchHeader, HEADER_LEN};
+use store_adapter::compression::{UNPACKED_MAX, unpack};
+use store_adapter::records::Records;
+use twox_hash::XxHash3_128;
+
+use super::batches::{self, Fate, Fates};
+use super::ends::Isolation;
+use super::remote::Remote;
+use super::topics::Place;
+use crate::output::{Failure, check};
+
+/// After this many responses without records, the rest of a compacted partition is a gap.
+pub(crate) const BARREN_MAX: u32 = 3;
+
+/// A record. Its bytes are shared with its batch.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Entry {
+    pub(crate) offset: i64,
+    pub(crate) timestamp: i64,
+    pub(crate) key: Option<Bytes>,
+    pub(crate) value: Option<Bytes>,
+    /// A hash of the headers, in their order.
+    pub(crate) headers: u128,
+    pub(crate) is_aborted: bool,
+}
+
+/// A hash of several fields, which tells null from empty.
+pub(crate) fn hash<'a>(fields: impl IntoIterator<Item = Option<&'a [u8]>>) -> u128 {
+    fields.into_iter().fold(0, |before: u128, field| {
+        let both = [before, field.map_or(0, XxHash3_128::oneshot)].map(u128::to_le_bytes);
+        XxHash3_128::oneshot(both.as_flattened())
+    })
+}
+
+#[derive(Debug)]
+pub(crate) struct Cursor<'a> {
+    remote: &'a mut Remote,
+    place: &'a Place,
+    /// Its end must not exceed the last stable offset.
+    range: Range<i64>,
+    /// Where the next fetch starts.
+    next: i64,
+    is_compacted: bool,
+    /// Data batches that are not checked and decoded yet, and whether each was aborted.
+    batches: VecDeque<(BatchHeader, Bytes, bool)>,
+    entries: VecDeque<Entry>,
+}
+
+impl<'a> Cursor<'a> {
+    pub(crate) fn new(
+        remote: &'a mut Remote,
+        place: &'a Place,
+        range: Range<i64>,
+        is_compacted: bool,
+    ) -> Self {
+        Self {
+            remote,
+            place,
+            next: range.start,
+            range,
+            is_compacted,
+            batches: VecDeque::new(),
+            entries: VecDeque::new(),
+        }
+    }
+
+    /// The next record, also if it was aborted.
+    pub(crate) async fn next(&mut self) -> Result<Option<Entry>, Failure> {
+        while self.entries.is_empty() {
+            self.fetch().await?;
+            let Some((header, bytes, is_aborted)) = self.batches.pop_front() else {
+                break;
+            };
+            let batch = batches::check_crc((header, bytes)).map_err(|why| self.failure(&why))?;
+            let offset = header.base_offset;
+            let decoded = self.decode(&batch, is_aborted);
+            decoded.map_err(|why| self.failure(&format!("offset {offset}: {why}")))?;
+        }
+        Ok(self.entries.pop_front())
+    }
+
+    /// Makes a record the next one again.
+    pub(crate) fn put_back(&mut self, entry: Option<Entry>) {
+        if let Some(entry) = entry {
+            self.entries.push_front(entry);
+        }
+    }
+
+    /// The next record that a `read_committed` consumer sees.
+    pub(crate) async fn next_committed(&mut self) -> Result<Option<Entry>, Failure> {
+        loop {
+            match self.next().await? {
+                Some(entry) if entry.is_aborted => {}
+                entry => return Ok(entry),
+            }
+        }
+    }
+
+    /// How many records a `read_committed` consumer sees in the rest of the range.
+    pub(crate) async fn count(mut self) -> Result<u64, Failure> {
+        let mut count = 0;
+        while self.next_committed().await?.is_some() {
+            count += 1;
+        }
+        Ok(count)
+    }
+
+    /// Skips the next batch of both cursors, without decoding it, if it has the same offsets, bytes
+    /// and outcome. Returns how many committed records it has.
+    pub(crate) async fn skip_same(
+        &mut self,
+        other: &mut Cursor<'_>,
+    ) -> Result<Option<u64>, Failure> {
+        if !self.entries.is_empty() || !other.entries.is_empty() {
+            return Ok(None);
+        }
+        let (one, two) = tokio::join!(self.fetch(), other.fetch());
+        one.and(two)?;
+        let (Some((header, one, aborted)), Some(two)) =
+            (self.batches.front(), other.batches.front())
+        else {
+            return Ok(None);
+        };
+        let inside =
+            |it: &Range<i64>| it.start <= header.base_offset && header.last_offset() < it.end;
+        // The leader epoch, which may differ, ends at byte 16.
+        let is_same = (header.base_offset, *aborted) == (two.0.base_offset, two.2)
+            && one[16..] == two.1[16..];
+        if !(is_same && inside(&self.range) && inside(&other.range)) {
+            return Ok(None);
+        }
+        let count = if *aborted {
+            0
+        } else {
+            header.records_count.unsigned_abs()
+        };
+        self.batches.pop_front();
+        other.batches.pop_front();
+        Ok(Some(count.into()))
+    }
+
+    fn failure(&self, why: &str) -> Failure {
+        Failure::Refused(format!(
+            "failed to read {}-{}: {why}",
+            self.place.0, self.place.1
+        ))
+    }
+
+    /// Fetches until there is a batch, or the range has ended.
+    async fn fetch(&mut self) -> Result<(), Failure> {
+        let (mut barren, mut since) = (0, None);
+        while self.batches.is_empty() && self.next < self.range.end {
+            let now = self.remote.client.monotonic();
+            if now > *since.get_or_insert(now) + self.remote.client.patience() {
+                return Err(self.failure(&format!("no batch arrives at offset {}", self.next)));
+            }
+            let wanted = BTreeMap::from([(self.place.clone(), self.next)]);
+            let mut fetched = Box::pin(self.remote.fetch(&wanted, Isolation::ReadCommitted)).await;
+            let Some(fetched) = fetched.remove(self.place).transpose()? else {
+                continue;
+            };
+            let (data, (topic, partition)) = (fetched.data, self.place);
+            check(data.error_code, || {
+                format!("offset {} of {topic}-{partition}", self.next)
+            })?;
+            barren += u32::from(fetched.is_barren && data.last_stable_offset >= self.range.end);
+            if barren >= BARREN_MAX && self.is_compacted {
+                self.next = self.range.end;
+            }
+            let aborted = batches::aborted(&data);
+            let mut fates = Fates::new(&aborted, data.last_stable_offset);
+            let mut rest = data.records.unwrap_or_default();
+            while let Some((header, bytes)) =
+                batches::split_unchecked(&mut rest).map_err(|why| self.failure(&why))?
+            {
+                if header.is_control() || header.records_count == 0 {
+                    // It is never decoded.
+                    batches::check_crc((header, bytes.clone()))
+                        .map_err(|why| self.failure(&why))?;
+                }
+                let (fate, _) = fates.of(&header, &bytes);
+                if header.last_offset() < self.next {
+                    continue;
+                }
+                (self.next, barren, since) = (header.last_offset().saturating_add(1), 0, None);
+                let has_data = !header.is_control() && header.records_count != 0;
+                if has_data && header.base_offset < self.range.end {
+                    self.batches
+                        .push_back((header, bytes, fate == Fate::Aborted));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn decode(&mut self, batch: &Batch, is_aborted: bool) -> anyhow::Result<()> {
+        let header = batch.header();
+        let plain = unpack(header, &batch.bytes().slice(HEADER_LEN..), UNPACKED_MAX)?;
+        for record in Records::unpacked(header, &plain)? {
+            let record = record?;
+            let offset = header
+                .base_offset
+                .saturating_add(record.offset_delta.into());
+            if self.range.contains(&offset) {
+                self.entries.push_back(Entry {
+                    offset,
+                    timestamp: record.timestamp,
+                    key: record.key.map(|key| plain.slice_ref(key)),
+                    value: record.value.map(|value| plain.slice_ref(value)),
+                    headers: hash(record.headers().flat_map(|(key, value)| [Some(key), value])),
+                    is_aborted,
+                });
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,147 @@
+//! TLS and SASL settings, from a Java or librdkafka properties file.
+
+mod sasl;
+mod stores;
+mod tls;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use gateway::config::{parse_properties, read_text};
+
+use self::sasl::Sasl;
+use self::tls::Tls;
+
+/// Keys that only librdkafka has. Its files know no escapes, so a backslash stays what it is.
+const LIBRDKAFKA_KEYS: [&str; 8] = [
+    "sasl.mechanisms",
+    "sasl.username",
+    "ssl.ca.location",
+    "ssl.ca.pem",
+    "ssl.key.location",
+    "ssl.key.pem",
+    "enable.ssl.certificate.verification",
+    "metadata.broker.list",
+];
+
+/// How to connect to a cluster. The default is plaintext without authentication.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Security {
+    pub(super) bootstrap: Option<String>,
+    pub(super) tls: Option<Tls>,
+    pub(super) sasl: Option<Sasl>,
+}
+
+impl Security {
+    /// Reads the file, and the key and certificate files that it names. Other keys are ignored.
+    pub(crate) fn read(path: &str) -> Result<Self, String> {
+        let text = read_text(Path::new(path), 1).map_err(|error| error.to_string())?;
+        Self::parse(&text)
+    }
+
+    pub(crate) fn is_secured(&self) -> bool {
+        self.tls.is_some() || self.sasl.is_some()
+    }
+
+    fn parse(text: &str) -> Result<Self, String> {
+        let properties = Properties::parse(text)?;
+        let protocol = properties.get(&["security.protocol"]);
+        // Without this check, a missing line would silently connect in plaintext.
+        let secured = |key: &&String| key.starts_with("sasl.") || key.starts_with("ssl.");
+        if let (None, Some(key)) = (protocol, properties.0.keys().find(secured)) {
+            return Err(format!("{key} is set, but security.protocol is not"));
+        }
+        let (tls, sasl) = match protocol.map(str::to_ascii_uppercase).as_deref() {
+            None | Some("PLAINTEXT") => (false, false),
+            Some("SSL") => (true, false),
+            Some("SASL_PLAINTEXT") => (false, true),
+            Some("SASL_SSL") => (true, true),
+            Some(_) => {
+                let allowed = "PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL";
+                return Err(format!(
+                    "security.protocol must be {allowed}, without quotes"
+                ));
+            }
+        };
+        let bootstrap = properties.get(&["bootstrap.servers", "metadata.broker.list"]);
+        Ok(Self {
+            bootstrap: bootstrap.map(str::to_owned),
+            tls: tls.then(|| Tls::new(&properties)).transpose()?,
+            sasl: sasl.then(|| Sasl::new(&properties)).transpose()?,
+        })
+    }
+}
+
+struct Properties(BTreeMap<String, String>);
+
+impl Properties {
+    fn parse(text: &str) -> Result<Self, String> {
+        let lines = text
+            .split(['\n', '\r'])
+            .filter(|line| !line.trim_start().starts_with('#'));
+        let pairs = lines.filter_map(|line| line.split_once('='));
+        let plain: BTreeMap<_, _> = pairs
+            .map(|(key, value)| (key.trim().to_owned(), value.to_owned()))
+            .collect();
+        let is_java = plain.contains_key("sasl.jaas.config");
+        if !is_java && LIBRDKAFKA_KEYS.iter().any(|key| plain.contains_key(*key)) {
+            return Ok(Self(plain));
+        }
+        let entries = parse_properties(text)?.into_iter();
+        Ok(Self(entries.map(|(_, key, value)| (key, value)).collect()))
+    }
+
+    /// The first of these keys that has a value.
+    fn get(&self, keys: &[&str]) -> Option<&str> {
+        let mut values = keys.iter().filter_map(|key| Some(self.0.get(*key)?.trim()));
+        values.find(|value| !value.is_empty())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_styles_give_the_same_credentials() {
+        let java = "security.protocol : SASL_PLAINTEXT\r\nsasl.mechanism=PLAIN\r\n\
+            sasl.jaas.config=a.PlainLoginModule required \\\r\n  \
+            password = 'p\\\\\\\\w\"=;' \\\r\n \
+            username=\"al ice\";\r\n";
+        let librdkafka = "# note\nsecurity.protocol=sasl_plaintext\nsasl.mechanisms=PLAIN\n\
+            sasl.username=al ice\nsasl.password=p\\w\"=; \n";
+        for text in [java, librdkafka] {
+            let security = Security::parse(text).unwrap();
+            assert!(!format!("{security:?}").contains("=;"));
+            let sasl = security.sasl.unwrap();
+            assert_eq!((&*sasl.username, &*sasl.password), ("al ice", "p\\w\"=;"));
+        }
+    }
+
+    #[test]
+    fn errors_name_the_key() {
+        for (text, expected) in [
+            ("security.protocol=TLS", "security.protocol must be"),
+            ("sasl.username=a", "security.protocol is not"),
+            (
+                "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=GSSAPI",
+                "sasl.mechanism must be",
+            ),
+            (
+                "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN",
+                "sasl.jaas.config",
+            ),
+            (
+                "security.protocol=SSL\nssl.ca.location=/no/such.pem",
+                "/no/such.pem",
+            ),
+            (
+                "security.protocol=SSL\nssl.ca.pem=nothing",
+                "no certificate",
+            ),
+        ] {
+            let error = Security::parse(text).unwrap_err();
+            assert!(error.contains(expected), "{text}: {error}");
+        }
+    }
+}

@@ -1,0 +1,169 @@
+//! Certificates and keys in PEM, PKCS12 and JKS. The format is told from the content, because
+//! `keytool` writes PKCS12 into files named `.jks`.
+
+use anyhow::{Context as _, Result, bail, ensure};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Buf;
+use p12_keystore::Pkcs12Archive;
+use pkcs8::EncryptedPrivateKeyInfoRef;
+use pkcs8::der::{self, AnyRef, Decode as _, Reader as _};
+use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA1_OUTPUT_LEN, digest};
+
+const JKS_MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
+const DER_SEQUENCE: u8 = 0x30;
+const CONVERT: &str = "convert it with `openssl pkcs8 -topk8 -v2 aes256`";
+
+/// The content of a store, in DER.
+#[derive(Default)]
+pub(super) struct Store {
+    /// The certificate of the key comes first.
+    pub(super) certificates: Vec<Vec<u8>>,
+    pub(super) key: Option<Vec<u8>>,
+}
+
+/// The passwords of a store and of its key. Without the latter, keys are not read.
+pub(super) type Passwords<'a> = (Option<&'a str>, Option<&'a str>);
+
+pub(super) fn read(bytes: &[u8], passwords: Passwords<'_>) -> Result<Store> {
+    match bytes {
+        _ if bytes.starts_with(&JKS_MAGIC) => jks(bytes, passwords),
+        [DER_SEQUENCE, 0x80..=0x84, ..] => pkcs12(bytes, passwords.0.unwrap_or_default()),
+        // Dropping zero bytes also reads UTF-16.
+        _ => pem(
+            &String::from_utf8_lossy(bytes).replace('\0', ""),
+            passwords.1,
+        ),
+    }
+}
+
+/// Also reads PEM without line breaks, which is how it stands in a properties file.
+fn pem(text: &str, password: Option<&str>) -> Result<Store> {
+    let mut store = Store::default();
+    for block in text.replace("\\n", "\n").split("-----BEGIN ").skip(1) {
+        let (label, rest) = block.split_once("-----").context("malformed PEM")?;
+        let (body, _) = rest
+            .split_once("-----END")
+            .context("a PEM block has no end")?;
+        ensure!(
+            !body.contains("Proc-Type"),
+            "the key uses legacy encryption; {CONVERT}"
+        );
+        let der = STANDARD.decode(body.split_whitespace().collect::<String>());
+        let der = der.ok().context("malformed PEM")?;
+        match (label, password) {
+            ("CERTIFICATE", _) => store.certificates.push(der),
+            ("ENCRYPTED PRIVATE KEY", Some(password)) => {
+                let key = EncryptedPrivateKeyInfoRef::try_from(&der[..]).ok();
+                let key = key.with_context(|| format!("unsupported key encryption; {CONVERT}"))?;
+                let key = key
+                    .decrypt(password)
+                    .ok()
+                    .context("ssl.key.password is wrong")?;
+                store.key = Some(key.as_bytes().to_vec());
+            }
+            ("PRIVATE KEY" | "RSA PRIVATE KEY" | "EC PRIVATE KEY", _) => store.key = Some(der),
+            _ => {}
+        }
+    }
+    Ok(store)
+}
+
+fn pkcs12(bytes: &[u8], password: &str) -> Result<Store> {
+    let archive = Pkcs12Archive::from_pkcs12(bytes, password);
+    let mut archive = archive.context("wrong password, or not a PKCS12 store")?;
+    let key = archive.keys.first();
+    let id = key.and_then(|key| Some(key.local_key_id.clone()?.0));
+    archive.certs.sort_by_key(|bag| bag.local_key_id != id);
+    Ok(Store {
+        certificates: archive
+            .certs
+            .iter()
+            .map(|bag| bag.cert.as_der().to_vec())
+            .collect(),
+        key: key.map(|bag| bag.key.as_der().to_vec()),
+    })
+}
+
+fn jks(bytes: &[u8], (password, key_password): Passwords<'_>) -> Result<Store> {
+    let split = bytes.split_last_chunk::<SHA1_OUTPUT_LEN>();
+    let (mut rest, sum) = split.context("the JKS store is truncated")?;
+    if let Some(password) = password {
+        let expected = sha1(password, &[b"Mighty Aphrodite", rest].concat());
+        ensure!(
+            expected == sum,
+            "wrong password, or the JKS store is corrupt"
+        );
+    }
+    let mut store = Store::default();
+    take(&mut rest, 8)?; // Magic and version.
+    for _ in 0..rest.try_get_u32()? {
+        let tag = rest.try_get_u32()?;
+        skip_name(&mut rest)?;
+        take(&mut rest, 8)?; // Creation time.
+        match tag {
+            1 => {
+                let key = sized(&mut rest)?;
+                let chain = (0..rest.try_get_u32()?).map(|_| certificate(&mut rest));
+                let chain: Vec<_> = chain.collect::<Result<_>>()?;
+                if let (None, Some(password)) = (&store.key, key_password) {
+                    store.key = Some(jks_key(key, password)?);
+                    store.certificates.splice(..0, chain);
+                } else {
+                    store.certificates.extend(chain);
+                }
+            }
+            2 => store.certificates.push(certificate(&mut rest)?),
+            _ => bail!("the JKS store has an entry of unknown type {tag}"),
+        }
+    }
+    Ok(store)
+}
+
+/// A JKS key is a salt, the key XORed with a chain of digests, and a digest of the plain key.
+fn jks_key(info: &[u8], password: &str) -> Result<Vec<u8>> {
+    let protected = AnyRef::from_der(info).and_then(|info| {
+        info.sequence(|fields| {
+            let _algorithm: AnyRef<'_> = fields.decode()?;
+            Ok::<_, der::Error>(fields.decode::<AnyRef<'_>>()?.value())
+        })
+    });
+    let parts = protected.ok().and_then(|protected| {
+        let (salt, rest) = protected.split_first_chunk::<SHA1_OUTPUT_LEN>()?;
+        Some((salt, rest.split_last_chunk::<SHA1_OUTPUT_LEN>()?))
+    });
+    let (salt, (encrypted, sum)) = parts.context("malformed key in the JKS store")?;
+    let digests = std::iter::successors(Some(salt.to_vec()), |last| Some(sha1(password, last)));
+    let key: Vec<u8> = encrypted
+        .iter()
+        .zip(digests.skip(1).flatten())
+        .map(|(a, b)| a ^ b)
+        .collect();
+    ensure!(sha1(password, &key) == sum, "ssl.key.password is wrong");
+    Ok(key)
+}
+
+fn sha1(password: &str, data: &[u8]) -> Vec<u8> {
+    let password = password.encode_utf16().flat_map(u16::to_be_bytes);
+    let both: Vec<u8> = password.chain(data.iter().copied()).collect();
+    digest(&SHA1_FOR_LEGACY_USE_ONLY, &both).as_ref().to_vec()
+}
+
+fn certificate(rest: &mut &[u8]) -> Result<Vec<u8>> {
+    skip_name(rest)?;
+    Ok(sized(rest)?.to_vec())
+}
+
+fn skip_name(rest: &mut &[u8]) -> Result<()> {
+    let len = rest.try_get_u16()?;
+    take(rest, len.into()).map(drop)
+}
+
+fn sized<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8]> {
+    let len = rest.try_get_u32()?;
+    take(rest, len.try_into()?)
+}
+
+fn take<'a>(rest: &mut &'a [u8], len: usize) -> Result<&'a [u8]> {
+    rest.split_off(..len).context("the JKS store is truncated")
+}

@@ -1,0 +1,226 @@
+//! TLS connections, with the trust and the client certificate of a properties file.
+
+use std::fs::File;
+use std::io::Read as _;
+use std::sync::Arc;
+
+use anyhow::{Context as _, Result, ensure};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{self, WebPkiSupportedAlgorithms};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+use super::Properties;
+use super::stores::{self, Passwords, Store};
+use crate::output::Failure;
+
+const FILE_LEN_MAX: u64 = 8 << 20;
+
+#[derive(Debug, Clone)]
+pub(in crate::client) struct Tls(Arc<ClientConfig>);
+
+impl Tls {
+    pub(super) fn new(properties: &Properties) -> Result<Self, String> {
+        let config = config(properties).map_err(|error| format!("{error:#}"))?;
+        Ok(Self(Arc::new(config)))
+    }
+
+    pub(in crate::client) async fn connect(
+        &self,
+        address: &str,
+        stream: TcpStream,
+    ) -> Result<TlsStream<TcpStream>, Failure> {
+        let failed = |why: String| {
+            let advice = advice(&why);
+            Failure::Unreachable(format!(
+                "TLS handshake with {address} failed: {why}{advice}"
+            ))
+        };
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
+        let name = name.map_err(|error| failed(error.to_string()))?;
+        let connected = TlsConnector::from(Arc::clone(&self.0)).connect(name, stream);
+        connected.await.map_err(|error| failed(error.to_string()))
+    }
+}
+
+fn advice(error: &str) -> &'static str {
+    let known = [
+        (
+            "UnknownIssuer",
+            "; add its CA to ssl.truststore.location or ssl.ca.location",
+        ),
+        (
+            "not valid for",
+            "; the name must be a subject alternative name, as the CN is ignored",
+        ),
+        ("UnsupportedCertVersion", "; reissue it as X.509 version 3"),
+        ("eof", "; check that the listener uses TLS"),
+    ];
+    let found = known.into_iter().find(|(part, _)| error.contains(part));
+    found.map_or("", |(_, advice)| advice)
+}
+
+fn config(properties: &Properties) -> Result<ClientConfig> {
+    #[allow(
+        deprecated,
+        reason = "the post-quantum provider takes minutes to build"
+    )]
+    let provider = Arc::new(crypto::ring::default_provider());
+    let trusted = trusted(properties)?;
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(trusted.iter().cloned());
+    let is = |key: &str, values: &[&str]| {
+        let value = properties
+            .0
+            .get(key)
+            .map(|value| value.trim().to_ascii_lowercase());
+        value.is_some_and(|value| values.contains(&value.as_str()))
+    };
+    let verifier = Verifier {
+        roots,
+        trusted,
+        checks_chain: !is("enable.ssl.certificate.verification", &["false"]),
+        checks_name: !is("ssl.endpoint.identification.algorithm", &["", "none"]),
+        algorithms: provider.signature_verification_algorithms,
+    };
+    let builder = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier));
+    let password = properties.get(&["ssl.keystore.password"]);
+    let key_password = properties.get(&["ssl.key.password"]).or(password);
+    let keys = [
+        "ssl.keystore.location",
+        "ssl.keystore.certificate.chain",
+        "ssl.keystore.key",
+        "ssl.certificate.location",
+        "ssl.certificate.pem",
+        "ssl.key.location",
+        "ssl.key.pem",
+    ];
+    let Some(own) = load(properties, &keys, (password, key_password.or(Some(""))))? else {
+        return Ok(builder.with_no_client_auth());
+    };
+    let key = own
+        .key
+        .context("the client certificate has no private key")?;
+    let key = PrivateKeyDer::try_from(key).map_err(anyhow::Error::msg)?;
+    let chain = own.certificates.into_iter().map(Into::into).collect();
+    builder
+        .with_client_auth_cert(chain, key)
+        .context("invalid client certificate or key")
+}
+
+/// The configured certificates, or those of the system.
+fn trusted(properties: &Properties) -> Result<Vec<CertificateDer<'static>>> {
+    let keys = [
+        "ssl.truststore.location",
+        "ssl.truststore.certificates",
+        "ssl.ca.location",
+        "ssl.ca.pem",
+    ];
+    let password = properties.get(&["ssl.truststore.password"]);
+    let Some(store) = load(properties, &keys, (password, None))? else {
+        return Ok(rustls_native_certs::load_native_certs().certs);
+    };
+    ensure!(
+        !store.certificates.is_empty(),
+        "the trust store has no certificate"
+    );
+    Ok(store.certificates.into_iter().map(Into::into).collect())
+}
+
+/// Merges what these keys hold or point to; `None` if none is set.
+fn load(properties: &Properties, keys: &[&str], passwords: Passwords<'_>) -> Result<Option<Store>> {
+    let mut all: Option<Store> = None;
+    for key in keys {
+        // `probe` is librdkafka's word for the system's certificates.
+        let Some(value) = properties.get(&[key]).filter(|value| *value != "probe") else {
+            continue;
+        };
+        let store = if key.ends_with(".location") {
+            let store = read(value).and_then(|bytes| stores::read(&bytes, passwords));
+            store.with_context(|| format!("{key}={value}"))?
+        } else {
+            stores::read(value.as_bytes(), passwords).context(key.to_string())?
+        };
+        let all = all.get_or_insert_default();
+        all.certificates.extend(store.certificates);
+        all.key = all.key.take().or(store.key);
+    }
+    Ok(all)
+}
+
+fn read(path: &str) -> Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    File::open(path)?
+        .take(FILE_LEN_MAX + 1)
+        .read_to_end(&mut bytes)?;
+    ensure!(
+        bytes.len() as u64 <= FILE_LEN_MAX,
+        "the file is larger than 8 MiB"
+    );
+    Ok(bytes)
+}
+
+/// Verifies as Kafka's clients do: a certificate that is itself in the trust store needs no chain,
+/// and the host name check can be turned off alone.
+#[derive(Debug)]
+struct Verifier {
+    roots: RootCertStore,
+    trusted: Vec<CertificateDer<'static>>,
+    checks_chain: bool,
+    checks_name: bool,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        own: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        if self.checks_chain {
+            let parsed = ParsedCertificate::try_from(own)?;
+            if !self.trusted.contains(own) {
+                let all = self.algorithms.all;
+                verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, chain, now, all)?;
+            }
+            if self.checks_name {
+                verify_server_name(&parsed, name)?;
+            }
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        crypto::verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        crypto::verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}

@@ -1,0 +1,198 @@
+//! `fencepost drill`: runs an application against a throw-away broker under faults, and compares
+//! its output with that of runs without faults.
+
+mod input;
+mod output;
+mod preset;
+mod processes;
+mod run;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, ValueEnum};
+
+use self::input::Input;
+use self::output::{Compare, Output};
+use self::preset::Preset;
+use self::run::{Ended, Run};
+use super::report::{Level, Report, Reporting};
+use super::{counted, duration, incomplete};
+use crate::output::{Failure, complain};
+use crate::signals::EverySignal;
+
+/// Arguments of `fencepost drill`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct Drill {
+    /// Feed the lines of FILE to TOPIC; can be repeated [default: 1,000 JSON records in the topic
+    /// input]
+    #[arg(long, value_name = "TOPIC=FILE", value_parser = input::topic_and_file)]
+    input: Vec<(String, PathBuf)>,
+    /// Text that separates the key from the value in each input line
+    #[arg(short = 'K', long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
+    key_delimiter: Option<String>,
+    /// Partitions of each topic
+    #[arg(long, value_name = "N", default_value_t = 3)]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=1000))]
+    partitions: u16,
+    /// Create this topic before the application starts; can be repeated
+    #[arg(long, value_name = "NAME")]
+    topic: Vec<String>,
+    /// Run only this preset; can be repeated [default: all]
+    #[arg(long, value_name = "NAME", value_enum)]
+    preset: Vec<Preset>,
+    /// Seed for the default input, and for when the faults fire
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    seed: u64,
+    /// What is compared: all output records, or the last one of each key
+    #[arg(long, value_name = "WHAT", value_enum, default_value_t = Compare::All)]
+    compare: Compare,
+    /// Ignore this field of JSON output values, such as meta.time; can be repeated
+    #[arg(long, value_name = "PATH")]
+    ignore_json: Vec<String>,
+    /// Accept duplicated output records
+    #[arg(long)]
+    at_least_once: bool,
+    /// How long the output must stand still before a run is complete
+    #[arg(long, value_name = "TIME", default_value = "3s", value_parser = duration)]
+    quiet_time: Duration,
+    /// How long the application may make no progress
+    #[arg(long, value_name = "TIME", default_value = "90s", value_parser = duration)]
+    stuck_after: Duration,
+    #[command(flatten)]
+    reporting: Reporting,
+    /// The application. It gets KAFKA_BOOTSTRAP_SERVERS; {bootstrap} and {dir} in its arguments are
+    /// replaced by the broker's address and an empty directory
+    #[arg(last = true, required = true, value_name = "COMMAND")]
+    command: Vec<String>,
+}
+
+impl Drill {
+    /// Runs the command.
+    pub(crate) async fn run(self) -> Result<String, Failure> {
+        self.reporting.begin()?;
+        let mut signals = EverySignal::new().map_err(|it| Failure::Inconclusive(it.to_string()))?;
+        // Dropping a run ends its processes.
+        let report = tokio::select! {
+            report = Box::pin(self.all()) => report.map_err(incomplete)?,
+            signal = signals.next() => {
+                return Err(Failure::Inconclusive(format!("ended by {signal}")));
+            }
+        };
+        self.reporting.finish(report)
+    }
+
+    async fn all(&self) -> Result<Report, Failure> {
+        let input = Input::read(self)?;
+        let title = format!("fencepost drill -- {}", shell_words(&self.command));
+        let mut report = Report::new(title, ["failed", "inconclusive", "skipped", "passed"]);
+        let expected = match self.baseline(&input).await? {
+            Ok(expected) => expected,
+            Err(why) => {
+                report.add(Level::Unknown, "baseline", "output", why);
+                return Ok(report);
+            }
+        };
+        let records = counted(expected.len(), "record");
+        report.add(
+            Level::Pass,
+            "baseline",
+            "output",
+            format!("two runs gave the same {records}"),
+        );
+        let all = Preset::value_variants().iter().copied();
+        for preset in all.filter(|it| self.preset.is_empty() || self.preset.contains(it)) {
+            complain(&format!("running {}", preset.name()));
+            let ended = Run::play(self, &input, Some(preset)).await?;
+            let problem = match &ended.output {
+                Ok(output) => output.compare(&expected, self.at_least_once),
+                Err(stuck) => Some(format!("stuck: {stuck}")),
+            };
+            let (level, detail) = match problem {
+                Some(why) => (
+                    Level::Fail,
+                    format!(
+                        "{why}. {} Repeat with: {}",
+                        ended.keep(),
+                        self.repeat(preset)
+                    ),
+                ),
+                None if ended.has_fired => (
+                    Level::Pass,
+                    format!("the output is right after {}", preset.effect()),
+                ),
+                None => (
+                    Level::Note,
+                    "the application sent no request that it applies to".to_owned(),
+                ),
+            };
+            report.add(level, preset.name(), "output", detail);
+        }
+        Ok(report)
+    }
+
+    /// The output that two runs without faults agree on, or why there is none.
+    async fn baseline(&self, input: &Input) -> Result<Result<Output, String>, Failure> {
+        let mut first: Option<Output> = None;
+        loop {
+            complain(&"running without faults");
+            let ended: Ended = Run::play(self, input, None).await?;
+            let why = match (&ended.output, &first) {
+                (Err(stuck), _) => format!("stuck without any fault: {stuck}"),
+                (Ok(output), _) if output.len() == 0 => {
+                    "the application wrote no output".to_owned()
+                }
+                (Ok(output), None) => {
+                    first = Some(output.clone());
+                    continue;
+                }
+                (Ok(output), Some(first)) => match output.compare(first, false) {
+                    None => return Ok(ended.output),
+                    Some(why) => format!(
+                        "two runs without faults differ ({why}); try --ignore-json PATH or \
+                         --compare last-per-key"
+                    ),
+                },
+            };
+            return Ok(Err(format!("{why}. {}", ended.keep())));
+        }
+    }
+
+    /// This command line, for one preset only.
+    fn repeat(&self, preset: Preset) -> String {
+        let mut given = std::env::args_os()
+            .skip(1)
+            .map(|it| it.to_string_lossy().into_owned());
+        let mut words = vec!["fencepost".to_owned()];
+        let replaced = ["--preset", "--seed", "--output"];
+        while let Some(word) = given.next().filter(|word| word != "--") {
+            if replaced.contains(&word.as_str()) {
+                given.next();
+            } else if !word
+                .split_once('=')
+                .is_some_and(|(flag, _)| replaced.contains(&flag))
+            {
+                words.push(word);
+            }
+        }
+        let (words, command) = (shell_words(&words), shell_words(&self.command));
+        format!(
+            "{words} --preset {} --seed {} -- {command}",
+            preset.name(),
+            self.seed
+        )
+    }
+}
+
+fn shell_words(words: &[String]) -> String {
+    let quoted = words.iter().map(|word| {
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./=:,@+".contains(c);
+        if !word.is_empty() && word.chars().all(is_plain) {
+            word.clone()
+        } else {
+            format!("'{}'", word.replace('\'', r"'\''"))
+        }
+    });
+    quoted.collect::<Vec<_>>().join(" ")
+}

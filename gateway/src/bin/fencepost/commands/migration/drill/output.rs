@@ -1,0 +1,161 @@
+//! An application's committed output as a multiset of records, and how two of them differ.
+
+use std::collections::BTreeMap;
+
+use clap::ValueEnum;
+use serde_json::Value;
+
+use super::Drill;
+use crate::client::cursor::{Entry, hash};
+
+/// Bytes of a key or value that a report shows.
+const SHOWN_MAX: usize = 80;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum Compare {
+    All,
+    LastPerKey,
+}
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct Output {
+    /// By the hash of topic, key and value: how often it occurs, and a description.
+    records: BTreeMap<u128, (u64, String)>,
+    /// For [`Compare::LastPerKey`], the record that each key has.
+    latest: BTreeMap<u128, u128>,
+}
+
+impl Output {
+    pub(super) fn add(&mut self, drill: &Drill, topic: &str, entry: &Entry) {
+        let reduced = entry
+            .value
+            .as_deref()
+            .and_then(|value| without(value, &drill.ignore_json));
+        let (key, value) = (
+            entry.key.as_deref(),
+            reduced.as_deref().or(entry.value.as_deref()),
+        );
+        let record = hash([Some(topic.as_bytes()), key, value]);
+        if drill.compare == Compare::LastPerKey {
+            let replaced = self
+                .latest
+                .insert(hash([Some(topic.as_bytes()), key]), record);
+            replaced.and_then(|replaced| self.records.remove(&replaced));
+        }
+        let shown = |bytes: Option<&[u8]>| {
+            let start = bytes.map(|it| String::from_utf8_lossy(&it[..it.len().min(SHOWN_MAX)]));
+            start.map_or("null".to_owned(), Into::into)
+        };
+        let new = || {
+            (
+                0,
+                format!("{topic}: key {}, value {}", shown(key), shown(value)),
+            )
+        };
+        self.records.entry(record).or_insert_with(new).0 += 1;
+    }
+
+    pub(super) fn len(&self) -> u64 {
+        self.records.values().map(|(count, _)| count).sum()
+    }
+
+    /// How this output differs from `expected`, with an example of each kind.
+    pub(super) fn compare(&self, expected: &Self, allows_duplicates: bool) -> Option<String> {
+        let mut kinds: BTreeMap<&str, (u64, &String)> = BTreeMap::new();
+        let count = |of: &Self, record| of.records.get(record).map_or(0, |(count, _)| *count);
+        let unexpected = self
+            .records
+            .iter()
+            .filter(|(it, _)| !expected.records.contains_key(it));
+        for (record, (_, example)) in expected.records.iter().chain(unexpected) {
+            let (wanted, found) = (count(expected, record), count(self, record));
+            let kind = match wanted {
+                0 => "unexpected",
+                _ if found < wanted => "lost",
+                _ if found > wanted && !allows_duplicates => "duplicated",
+                _ => continue,
+            };
+            kinds.entry(kind).or_insert((0, example)).0 += wanted.abs_diff(found);
+        }
+        let kinds = kinds
+            .iter()
+            .map(|(kind, (count, it))| format!("{count} {kind}, such as {it}"));
+        Some(kinds.collect::<Vec<_>>().join("; ")).filter(|text| !text.is_empty())
+    }
+}
+
+/// A JSON value without the fields at `paths`; `None` if it is not JSON.
+fn without(value: &[u8], paths: &[String]) -> Option<Vec<u8>> {
+    paths.first()?;
+    let mut json: Value = serde_json::from_slice(value).ok()?;
+    for path in paths {
+        let path = path.trim_start_matches('$');
+        let pointer = match path.strip_prefix('/') {
+            Some(_) => path.to_owned(),
+            None => format!("/{}", path.trim_start_matches('.').replace('.', "/")),
+        };
+        json.pointer_mut(&pointer).map(Value::take);
+    }
+    serde_json::to_vec(&json).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        drill: Drill,
+    }
+
+    fn output(flags: &str, records: &[(&'static str, &'static str)]) -> Output {
+        let line = format!("drill {flags} -- app");
+        let (drill, mut output) = (
+            Line::parse_from(line.split_whitespace()).drill,
+            Output::default(),
+        );
+        for (key, value) in records {
+            let (key, value) = (Some((*key).into()), Some((*value).into()));
+            let entry = Entry {
+                offset: 0,
+                timestamp: 0,
+                key,
+                value,
+                headers: 0,
+                is_aborted: false,
+            };
+            output.add(&drill, "out", &entry);
+        }
+        output
+    }
+
+    #[test]
+    fn differences_are_counted_by_kind() {
+        let expected = output("", &[("a", "1"), ("b", "2"), ("b", "2")]);
+        let found = output(
+            "",
+            &[("a", "1"), ("a", "1"), ("a", "1"), ("b", "2"), ("c", "3")],
+        );
+        let rest = "1 lost, such as out: key b, value 2; 1 unexpected, such as out: key c, value 3";
+        let all = format!("2 duplicated, such as out: key a, value 1; {rest}");
+        assert_eq!(found.compare(&expected, false), Some(all));
+        assert_eq!(found.compare(&expected, true).as_deref(), Some(rest));
+        assert_eq!(expected.compare(&expected, false), None);
+    }
+
+    #[test]
+    fn varying_fields_and_earlier_values_can_be_ignored() {
+        let flags = "--ignore-json meta.at --ignore-json /id --compare last-per-key";
+        let one = output(
+            flags,
+            &[("a", "old"), ("a", r#"{"id":1,"n":5,"meta":{"at":1}}"#)],
+        );
+        let two = output(flags, &[("a", r#"{"id":2,"n":5,"meta":{"at":2}}"#)]);
+        let three = output(flags, &[("a", r#"{"id":2,"n":6,"meta":{"at":2}}"#)]);
+        assert_eq!(one.compare(&two, false), None);
+        assert!(three.compare(&two, false).is_some());
+    }
+}

@@ -1,0 +1,116 @@
+//! The broker and the application of one run. Each has its own process group, and is killed with
+//! it when dropped.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader};
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::process::{Child, Command, ExitStatus, Stdio};
+
+use rustix::process::{Pid, Signal, kill_process_group};
+use serde::Deserialize;
+
+use super::Drill;
+
+pub(super) const APPLICATION_LOG: &str = "application.log";
+pub(super) const BROKER_DATA: &str = "broker";
+
+pub(super) struct Process(Child);
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        // The group may have ended already.
+        kill_process_group(Pid::from_child(&self.0), Signal::KILL).unwrap_or_default();
+        drop(self.0.wait());
+    }
+}
+
+/// What a broker prints when it is ready.
+#[derive(Debug, Deserialize)]
+pub(super) struct Addresses {
+    pub(super) kafka: String,
+    pub(super) admin: String,
+}
+
+fn log(path: &Path) -> io::Result<File> {
+    File::options().create(true).append(true).open(path)
+}
+
+impl Process {
+    pub(super) fn ended(&mut self) -> Option<ExitStatus> {
+        self.0.try_wait().ok()?
+    }
+
+    pub(super) fn broker(
+        drill: &Drill,
+        dir: &Path,
+        address: &str,
+    ) -> io::Result<(Self, Addresses)> {
+        let mut command = Command::new(std::env::current_exe()?);
+        // The environment may configure a real broker, with its data directory.
+        command
+            .env_clear()
+            .args(["serve", "--enable-faults", "--print-addresses"]);
+        command
+            .args(["--admin-listen", "127.0.0.1:0", "--data-dir"])
+            .arg(dir.join(BROKER_DATA));
+        for setting in [
+            &format!("listeners=PLAINTEXT://{address}"),
+            &format!("num.partitions={}", drill.partitions),
+            "group.initial.rebalance.delay.ms=0",
+            "group.min.session.timeout.ms=1000",
+            "journal.reserved.bytes=0",
+            "message.max.bytes=33554432",
+        ] {
+            command.args(["--override", setting]);
+        }
+        command
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(log(&dir.join("broker.log"))?);
+        let mut broker = Self(command.process_group(0).spawn()?);
+        let mut line = String::new();
+        if let Some(stdout) = &mut broker.0.stdout {
+            BufReader::new(stdout).read_line(&mut line)?;
+        }
+        let addresses = serde_json::from_str(&line);
+        let failed = |_| io::Error::other(last_line(&dir.join("broker.log")));
+        Ok((broker, addresses.map_err(failed)?))
+    }
+
+    pub(super) fn application(drill: &Drill, dir: &Path, bootstrap: &str) -> io::Result<Self> {
+        let own = dir.join("application");
+        std::fs::create_dir_all(&own)?;
+        let fill = |word: &String| {
+            word.replace("{bootstrap}", bootstrap)
+                .replace("{dir}", &own.to_string_lossy())
+        };
+        let mut words = drill.command.iter().map(fill);
+        let mut command = Command::new(words.next().unwrap_or_default());
+        let log = log(&dir.join(APPLICATION_LOG))?;
+        command
+            .args(words)
+            .env("KAFKA_BOOTSTRAP_SERVERS", bootstrap);
+        // Its input stays open, because some applications run until it ends.
+        command
+            .stdin(Stdio::piped())
+            .stdout(log.try_clone()?)
+            .stderr(log);
+        command.process_group(0).spawn().map(Self)
+    }
+}
+
+/// The last line of a log that is not blank.
+pub(super) fn last_line(path: &Path) -> String {
+    let lines = File::open(path)
+        .into_iter()
+        .flat_map(|file| BufReader::new(file).split(b'\n'));
+    let last = lines
+        .map_while(Result::ok)
+        .filter(|line| !line.trim_ascii().is_empty())
+        .last();
+    String::from_utf8_lossy(&last.unwrap_or_default())
+        .chars()
+        .take(300)
+        .collect()
+}

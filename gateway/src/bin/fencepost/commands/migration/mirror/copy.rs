@@ -1,0 +1,204 @@
+//! Fetches and imports a share of the partitions, through one pair of connections.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use gateway::import::{ACKS, LOG_START_TAG};
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::produce_request::PartitionProduceData;
+
+use super::Progress;
+use super::plan::{Copy, Import, Log, Step, is_filler};
+use crate::client::batches::split;
+use crate::client::ends::Isolation;
+use crate::client::remote::{Each, OFFSET_OUT_OF_RANGE, Remote};
+use crate::client::topics::Place;
+use crate::output::Failure;
+
+pub(super) struct Worker<'a> {
+    pub(super) source: Remote,
+    pub(super) target: Remote,
+    pub(super) skips_deleted: bool,
+    pub(super) progress: &'a Progress,
+}
+
+impl Copy {
+    /// The log, unless the copy has stopped or must be loaded again in the next round.
+    fn going(&self) -> Option<Log> {
+        self.log.filter(|_| self.stopped.is_none())
+    }
+
+    /// Takes this partition's outcome. A failure stops the copy.
+    fn take<T>(&mut self, outcomes: &mut Each<T>) -> Option<T> {
+        let outcome = outcomes.remove(&self.place)?;
+        outcome.map_err(|failure| self.fail(failure)).ok()
+    }
+
+    fn fail(&mut self, failure: Failure) {
+        // The next look at the topics finds out whether it was promoted or deleted.
+        if failure.is(ResponseError::PolicyViolation)
+            || failure.is(ResponseError::UnknownTopicOrPartition)
+        {
+            self.log = None;
+        } else {
+            self.stopped = Some(failure);
+        }
+    }
+}
+
+impl Worker<'_> {
+    /// Copies up to the present high watermarks. Returns whether every partition got there.
+    pub(super) async fn round(&mut self, mut copies: Vec<&mut Copy>) -> bool {
+        let began_ms = self.source.client.now_ms();
+        // The target comes first, because another mirror may be advancing it.
+        self.load(&mut copies).await;
+        let mut goals = self
+            .source
+            .bounds(copies.iter().map(|copy| &copy.place))
+            .await;
+        for copy in &mut copies {
+            copy.goal = copy.take(&mut goals).unwrap_or_default();
+            self.count_left(copy, 1);
+        }
+        let mut late = self.source.deadline();
+        while let Some(imports) = self.fetch(&mut copies).await {
+            if !imports.is_empty() {
+                self.import(&mut copies, imports).await;
+                late = self.source.deadline();
+            } else if self.source.client.monotonic() > late {
+                let stalled = copies
+                    .iter_mut()
+                    .filter(|it| it.log.is_some_and(|log| log.end < it.goal.end));
+                stalled.for_each(|copy| copy.stop("the source returns no records below its end"));
+                break;
+            }
+        }
+        for copy in &mut copies {
+            self.count_left(copy, -1);
+            if copy.going().is_some() {
+                copy.caught_up_ms = Some(began_ms);
+            }
+        }
+        copies.iter().all(|copy| copy.going().is_some())
+    }
+
+    fn count_left(&self, copy: &Copy, sign: i64) {
+        let left = copy
+            .log
+            .map_or(0, |log| copy.goal.end - log.end.max(copy.goal.start));
+        self.progress
+            .left
+            .update(|sum| sum.saturating_add(sign * left.max(0)));
+    }
+
+    /// Reads from the target where the copies stand.
+    async fn load(&mut self, copies: &mut [&mut Copy]) {
+        let mut copies: Vec<_> = copies
+            .iter_mut()
+            .filter(|copy| copy.log.is_none())
+            .collect();
+        let probes = copies
+            .iter()
+            .map(|it| (it.place.clone(), PartitionProduceData::default()));
+        let mut probed = self.target.produce(ACKS, &probes.collect()).await;
+        for copy in &mut copies {
+            let Some(found) = copy.take(&mut probed) else {
+                continue;
+            };
+            let (start, end) = (found.log_start_offset, found.base_offset);
+            if end > 0 && copy.caught_up_ms.is_none() {
+                copy.caught_up_ms = Some(found.log_append_time_ms);
+            }
+            let mut log = Log {
+                start,
+                end,
+                last: None,
+                checked: None,
+            };
+            if start < end {
+                let wanted = BTreeMap::from([(copy.place.clone(), end - 1)]);
+                let mut last = self.target.fetch(&wanted, Isolation::ReadUncommitted).await;
+                let records = copy.take(&mut last).and_then(|last| last.data.records);
+                let Ok(Some(batch)) = split(&mut records.unwrap_or_default()) else {
+                    continue;
+                };
+                // The target leaves out an empty batch when another follows it.
+                if batch.header().last_offset() != end - 1 {
+                    continue;
+                }
+                log.last = Some(*batch.header()).filter(|header| !is_filler(header));
+            }
+            copy.log = Some(log);
+        }
+    }
+
+    /// The next imports; `None` when nothing is left to do.
+    async fn fetch(&mut self, copies: &mut [&mut Copy]) -> Option<BTreeMap<Place, Import>> {
+        let (mut wanted, mut imports) = (BTreeMap::new(), BTreeMap::new());
+        for copy in copies.iter_mut() {
+            let Some(log) = copy.going() else { continue };
+            let epoch = self.source.cluster.leader_epoch(&copy.place);
+            match copy.next(log, epoch, self.skips_deleted) {
+                Ok(Step::Done) => {}
+                Ok(Step::Fetch(offset)) => drop(wanted.insert(copy.place.clone(), offset)),
+                Ok(Step::Trim(import)) => drop(imports.insert(copy.place.clone(), import)),
+                Err(why) => copy.stop(&why),
+            }
+        }
+        if wanted.is_empty() && imports.is_empty() {
+            return None;
+        }
+        let mut all = self.source.fetch(&wanted, Isolation::ReadUncommitted).await;
+        let now_ms = (!self.skips_deleted).then(|| self.source.client.now_ms());
+        for copy in copies {
+            let (Some(fetched), Some(log)) = (copy.take(&mut all), copy.log) else {
+                continue;
+            };
+            if fetched.data.error_code == OFFSET_OUT_OF_RANGE {
+                // The bounds of the next round tell what happened.
+                self.count_left(copy, -1);
+                copy.log = None;
+                continue;
+            }
+            match copy.plan(log, (wanted[&copy.place], fetched), now_ms) {
+                Ok(import) if import.records.is_empty() => copy.log = Some(import.log),
+                Ok(import) => drop(imports.insert(copy.place.clone(), import)),
+                Err(why) => copy.stop(&why),
+            }
+        }
+        Some(imports)
+    }
+
+    async fn import(&mut self, copies: &mut [&mut Copy], mut imports: BTreeMap<Place, Import>) {
+        let mut data = BTreeMap::new();
+        for copy in copies.iter() {
+            let Some(import) = imports.get_mut(&copy.place) else {
+                continue;
+            };
+            let mut partition =
+                PartitionProduceData::default().with_records(Some(import.take_records()));
+            let start = Bytes::copy_from_slice(&copy.goal.start.to_be_bytes());
+            partition.unknown_tagged_fields.insert(LOG_START_TAG, start);
+            data.insert(copy.place.clone(), partition);
+        }
+        let mut responses = self.target.produce(ACKS, &data).await;
+        for copy in copies {
+            let Some(import) = imports.get(&copy.place) else {
+                continue;
+            };
+            self.count_left(copy, -1);
+            // OFFSET_OUT_OF_RANGE: a retry or another mirror has moved the log's end.
+            let response = copy.take(&mut responses).filter(|it| it.error_code == 0);
+            copy.log = response.map(|it| Log {
+                start: it.log_start_offset,
+                ..import.log
+            });
+            self.count_left(copy, 1);
+            if copy.log.is_some() {
+                let bytes = data[&copy.place].records.as_ref().map_or(0, Bytes::len) as u64;
+                copy.bytes += bytes;
+                self.progress.bytes.update(|sum| sum + bytes);
+            }
+        }
+    }
+}

@@ -1,0 +1,309 @@
+//! `fencepost mirror`: copies topics into Fencepost at the same offsets. The target holds all
+//! state, so any run resumes an earlier one. The source is only read.
+
+mod copy;
+mod offsets;
+mod plan;
+mod promote;
+mod topics;
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use clap::Args;
+use futures_util::future::join_all;
+use gateway::import::HOSTS_CONFIG;
+use serde::Serialize;
+use store_adapter::runtime::Env;
+
+use self::copy::Worker;
+use self::plan::Copy;
+use self::topics::Topic;
+pub(super) use self::topics::{create, portable};
+use super::select::Selection;
+use super::{TIMEOUT_MS, WORKERS, timeout_as_unreachable};
+use crate::client::remote::Remote;
+use crate::client::security::Security;
+use crate::client::topics::Place;
+use crate::client::{Connect, configs};
+use crate::output::{Failure, Format, NEXT_COMPLAINT, Row, complain, help, render};
+use crate::signals::Signals;
+
+const ROUND_PAUSE: Duration = Duration::from_millis(200);
+/// Between two looks at topics, configs and groups while following.
+const SYNC_INTERVAL: Duration = Duration::from_secs(2);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Arguments of `fencepost mirror`.
+#[derive(Debug, Clone, Args)]
+#[allow(clippy::struct_excessive_bools, reason = "flags")]
+pub(crate) struct Mirror {
+    /// Bootstrap address of the source cluster
+    #[arg(long, value_name = "HOST:PORT", required_unless_present = "force")]
+    from: Option<String>,
+    /// Bootstrap address of the Fencepost cluster
+    #[arg(long, value_name = "HOST:PORT")]
+    to: String,
+    #[command(flatten)]
+    selection: Selection,
+    /// Keep copying new records, topics, configs and group offsets until the topics are promoted
+    #[arg(long, group = "mode")]
+    follow: bool,
+    /// Copy what is there, then make the copy writable while the source stays in use
+    #[arg(long, group = "mode")]
+    detach: bool,
+    /// Cut over: check that the source is idle and fully copied, then make the topics writable
+    #[arg(long, group = "mode")]
+    promote: bool,
+    /// Promote without contacting the source, and abort the copied transactions that are open
+    #[arg(long, requires = "promote", conflicts_with_all = ["follow", "detach"])]
+    force: bool,
+    /// Continue even if the source has deleted records that were not copied
+    #[arg(long)]
+    skip_deleted: bool,
+    /// Properties file with the TLS and SASL settings of the source
+    #[arg(long, value_name = "FILE", value_parser = Security::read)]
+    from_config: Option<Security>,
+    /// Properties file with the TLS and SASL settings of the target
+    #[arg(long, value_name = "FILE", value_parser = Security::read)]
+    to_config: Option<Security>,
+    /// Time to wait for a response, in milliseconds
+    #[arg(long, value_name = "MS", default_value_t = TIMEOUT_MS)]
+    timeout: u64,
+    /// Output format
+    #[arg(long, value_enum, default_value_t)]
+    format: Format,
+}
+
+/// What a run did to a topic.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Mirrored {
+    topic: String,
+    partitions: usize,
+    copied_bytes: u64,
+    state: &'static str,
+}
+
+impl Row for Mirrored {
+    const HEADINGS: &'static [&'static str] = &["TOPIC", "PARTITIONS", "COPIED-BYTES", "STATE"];
+
+    fn cells(&self) -> Vec<String> {
+        let (partitions, bytes) = (self.partitions.to_string(), self.copied_bytes.to_string());
+        vec![self.topic.clone(), partitions, bytes, self.state.to_owned()]
+    }
+}
+
+#[derive(Debug, Default)]
+struct Progress {
+    bytes: Cell<u64>,
+    /// Offsets that this round has yet to copy.
+    left: Cell<i64>,
+}
+
+/// One run of the command.
+struct Run<'a> {
+    arguments: &'a Mirror,
+    source: Remote,
+    target: Remote,
+    /// The selected topics, as of the last look.
+    topics: BTreeMap<String, Topic>,
+    copies: BTreeMap<Place, Copy>,
+    workers: Vec<Worker<'a>>,
+    /// Warnings that were printed.
+    warned: BTreeSet<String>,
+}
+
+impl Mirror {
+    /// Runs the command.
+    pub(crate) async fn run(self) -> Result<String, Failure> {
+        if self.format == Format::Help {
+            return help::<Mirrored>();
+        }
+        let rows = Box::pin(self.mirror())
+            .await
+            .map_err(timeout_as_unreachable)?;
+        render(&rows, self.format)
+    }
+
+    async fn mirror(&self) -> Result<Vec<Mirrored>, Failure> {
+        let connect = |to, config: &Option<_>| Connect::to(to, config.as_ref(), self.timeout);
+        let mut target = Remote::open(&connect(&self.to, &self.to_config)).await?;
+        if !target
+            .persist(configs::of_a_broker)
+            .await?
+            .contains_key(HOSTS_CONFIG)
+        {
+            return Err(Failure::Usage(format!(
+                "{} is not a Fencepost broker that can be a mirror; to copy into Kafka, use \
+                 MirrorMaker 2",
+                self.to
+            )));
+        }
+        let Some(from) = self.from.as_ref().filter(|_| !self.force) else {
+            return promote::forced(&self.selection, &mut target).await;
+        };
+        let mut source = Remote::open(&connect(from, &self.from_config)).await?;
+        if source.cluster.id == target.cluster.id {
+            let why = format!(
+                "--from and --to have the same cluster id, {}",
+                source.cluster.id
+            );
+            return Err(Failure::Usage(why));
+        }
+        self.selection.required(&mut source).await?;
+        let progress = Progress::default();
+        let worker = |_| Worker {
+            source: source.fork(),
+            target: target.fork(),
+            skips_deleted: self.skip_deleted,
+            progress: &progress,
+        };
+        let mut run = Run {
+            workers: (0..WORKERS).map(worker).collect(),
+            arguments: self,
+            source,
+            target,
+            topics: BTreeMap::new(),
+            copies: BTreeMap::new(),
+            warned: BTreeSet::new(),
+        };
+        let mut signals = Signals::new().map_err(|error| Failure::Refused(error.to_string()))?;
+        tokio::select! {
+            done = Box::pin(run.all()) => done?,
+            never = progress.show() => match never {},
+            signal = signals.next() => if !self.follow {
+                return Err(Failure::Refused(format!("{signal}: run the command again to resume")));
+            },
+        }
+        Ok(run.rows())
+    }
+}
+
+impl Progress {
+    async fn show(&self) -> std::convert::Infallible {
+        let (clock, mut shown) = (Env::real().clock, 0);
+        loop {
+            clock.sleep(PROGRESS_INTERVAL).await;
+            let bytes = self.bytes.get();
+            if bytes > shown {
+                let rate = (bytes - shown) / PROGRESS_INTERVAL.as_secs() / 1_000;
+                let (copied, left) = (bytes / 1_000, self.left.get().max(0));
+                complain(&format!(
+                    "copied {copied} kB at {rate} kB/s; {left} offsets to go"
+                ));
+                shown = bytes;
+            }
+        }
+    }
+}
+
+impl Run<'_> {
+    async fn all(&mut self) -> Result<(), Failure> {
+        if self.arguments.follow {
+            return self.follow().await;
+        }
+        self.catch_up().await?;
+        if self.arguments.promote && !self.mirrors().is_empty() {
+            return self.cut_over().await;
+        }
+        if self.arguments.promote || self.arguments.detach {
+            self.make_writable().await?;
+        }
+        Ok(())
+    }
+
+    async fn follow(&mut self) -> Result<(), Failure> {
+        loop {
+            self.catch_up().await?;
+            if self.mirrors().is_empty() && !self.topics.is_empty() {
+                return Ok(());
+            }
+            let due = self.source.client.monotonic() + SYNC_INTERVAL;
+            while self.source.client.monotonic() < due {
+                self.source.client.pause(ROUND_PAUSE).await;
+                self.round().await?;
+            }
+        }
+    }
+
+    /// Copies topics, records and group offsets as they are now.
+    async fn catch_up(&mut self) -> Result<(), Failure> {
+        self.sync_topics().await?;
+        // Before the records, so that the copy reaches every offset.
+        let (selection, mirrors) = (&self.arguments.selection, self.mirrors());
+        let groups = selection.groups(&mut self.source, &mirrors, false).await?;
+        while !self.round().await? {
+            self.source.client.pause(ROUND_PAUSE).await;
+            self.sync_topics().await?;
+        }
+        self.commit_offsets(&groups).await.map(drop)
+    }
+
+    /// Copies up to the present high watermarks. Returns whether every partition got there.
+    async fn round(&mut self) -> Result<bool, Failure> {
+        let mut shares: Vec<Vec<&mut Copy>> = self.workers.iter().map(|_| Vec::new()).collect();
+        let copies = self.copies.values_mut();
+        let copies = copies.filter(|it| {
+            self.topics
+                .get(&it.place.0)
+                .is_some_and(|it| !it.is_promoted)
+        });
+        for (number, copy) in copies.enumerate() {
+            shares[number % WORKERS].push(copy);
+        }
+        let rounds = self.workers.iter_mut().zip(shares).map(|(worker, share)| {
+            worker.source.cluster = self.source.cluster.clone();
+            worker.target.cluster = self.target.cluster.clone();
+            Box::pin(worker.round(share))
+        });
+        let is_complete = join_all(rounds).await.into_iter().all(|complete| complete);
+        let mut stops: Vec<_> = self
+            .copies
+            .values_mut()
+            .filter_map(|it| it.stopped.take())
+            .collect();
+        if let Some(lost) = stops.iter().find(|failure| failure.is_of_the_connection()) {
+            return Err(lost.clone());
+        }
+        stops.dedup();
+        let stops: Vec<String> = stops.iter().map(ToString::to_string).collect();
+        if stops.is_empty() {
+            Ok(is_complete)
+        } else {
+            Err(Failure::Refused(stops.join(NEXT_COMPLAINT)))
+        }
+    }
+
+    /// The selected topics that have not been promoted.
+    fn mirrors(&self) -> Vec<String> {
+        let mirrors = self.topics.iter().filter(|(_, topic)| !topic.is_promoted);
+        mirrors.map(|(name, _)| name.clone()).collect()
+    }
+
+    fn warn(&mut self, text: &str) {
+        if self.warned.insert(text.to_owned()) {
+            complain(&format!("warning: {text}"));
+        }
+    }
+
+    fn rows(&self) -> Vec<Mirrored> {
+        let rows = self.topics.iter().map(|(name, topic)| {
+            let places = || self.target.cluster.of(name);
+            Mirrored {
+                topic: name.clone(),
+                partitions: places().count(),
+                copied_bytes: places()
+                    .filter_map(|(at, _)| Some(self.copies.get(at)?.bytes))
+                    .sum(),
+                state: if topic.is_promoted {
+                    "promoted"
+                } else {
+                    "mirror"
+                },
+            }
+        });
+        rows.collect()
+    }
+}

@@ -1,0 +1,75 @@
+//! Copies group offsets. They are never lowered, and never lie past the copied records.
+
+use std::cmp::Ordering;
+use std::collections::BTreeMap;
+
+use super::Run;
+use crate::client::groups;
+use crate::commands::migration::select::Group;
+use crate::output::{Failure, check};
+
+/// ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID and REBALANCE_IN_PROGRESS: the group has members.
+const ACTIVE: [i16; 3] = [22, 25, 27];
+
+impl Run<'_> {
+    /// Returns why some offsets were not copied, which has been printed as warnings.
+    pub(super) async fn commit_offsets(
+        &mut self,
+        groups: &BTreeMap<String, Group>,
+    ) -> Result<Vec<String>, Failure> {
+        let mut skipped = Vec::new();
+        for (name, group) in groups {
+            let offsets = group.as_ref().map_err(|why| {
+                Failure::Refused(format!("{why}; leave the group out with --groups"))
+            })?;
+            let there = self
+                .target
+                .persist(async |it| groups::committed(it, name, false).await)
+                .await?;
+            let mut wanted = Vec::new();
+            for (place, it) in offsets {
+                let is_mirror = self
+                    .topics
+                    .get(&place.0)
+                    .is_some_and(|topic| !topic.is_promoted);
+                let log = self
+                    .copies
+                    .get(place)
+                    .and_then(|copy| copy.log)
+                    .filter(|_| is_mirror);
+                let Some(log) = log else { continue };
+                let (topic, partition) = place;
+                let why = match there.get(place).map(|there| there.offset.cmp(&it.offset)) {
+                    Some(Ordering::Equal) => continue,
+                    Some(Ordering::Greater) => "the target has a higher one, which is kept",
+                    _ if it.offset > log.end => "it is past the end of the log",
+                    _ => {
+                        wanted.push((place, it.offset, it.metadata.as_str()));
+                        continue;
+                    }
+                };
+                self.warn(&format!(
+                    "group {name}: the offset on {topic}-{partition} is not copied: {why}"
+                ));
+            }
+            if wanted.is_empty() {
+                continue;
+            }
+            let commit = self
+                .target
+                .persist(async |it| groups::commit(it, name, wanted.clone()).await);
+            match commit.await?.into_values().next() {
+                Some(code) if ACTIVE.contains(&code) => {
+                    let why = format!(
+                        "group {name} is active on the target, so its offsets are not copied"
+                    );
+                    self.warn(skipped.push_mut(why));
+                }
+                code => check(code.unwrap_or(0), || {
+                    format!("offsets of group {name} on the target")
+                })?,
+            }
+        }
+        Ok(skipped)
+    }
+}

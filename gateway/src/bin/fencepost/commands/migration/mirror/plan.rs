@@ -1,0 +1,272 @@
+//! Decides what to fetch for one partition, and what to import of it: pure.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use store_adapter::batch::{Batch, BatchHeader};
+use store_adapter::ids::{ProducerEpoch, ProducerId, Sequence};
+use uuid::Uuid;
+
+use crate::client::batches::split;
+use crate::client::cursor::BARREN_MAX;
+use crate::client::remote::{Bounds, Fetched};
+use crate::client::topics::Place;
+use crate::output::Failure;
+
+/// The largest batch that the default store takes.
+const BATCH_LEN_MAX: usize = 64 << 20;
+/// The largest gap, which takes 65,536 fillers.
+const GAP_MAX: i64 = 1 << 47;
+const START_OVER: &str = "delete the topic on the target to copy it again";
+
+/// The copy of one partition.
+#[derive(Debug)]
+pub(super) struct Copy {
+    pub(super) place: Place,
+    source_id: Uuid,
+    /// `delete.retention.ms`, if the source is compacted.
+    pub(super) tombstone_ms: Option<i64>,
+    /// `None` until it has been read from the target.
+    pub(super) log: Option<Log>,
+    /// The source's bounds at the start of this round.
+    pub(super) goal: Bounds,
+    /// When the copy was last known to be complete; `None` during the first copy.
+    pub(super) caught_up_ms: Option<i64>,
+    barren: u32,
+    pub(super) bytes: u64,
+    pub(super) stopped: Option<Failure>,
+}
+
+/// The target's log.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Log {
+    pub(super) start: i64,
+    pub(super) end: i64,
+    /// Its last batch, unless that is a filler.
+    pub(super) last: Option<BatchHeader>,
+    /// The source's leader epoch under which the last batch was found there.
+    pub(super) checked: Option<i32>,
+}
+
+/// Batches to import, and the log after that.
+#[derive(Debug)]
+pub(super) struct Import {
+    pub(super) records: BytesMut,
+    pub(super) log: Log,
+}
+
+#[derive(Debug)]
+pub(super) enum Step {
+    Done,
+    Fetch(i64),
+    /// Only the log start has to follow.
+    Trim(Import),
+}
+
+pub(super) fn is_filler(header: &BatchHeader) -> bool {
+    header.records_count == 0 && header.producer_id == ProducerId(-1)
+}
+
+impl Copy {
+    pub(super) fn new(place: Place, source_id: Uuid) -> Self {
+        Self {
+            place,
+            source_id,
+            tombstone_ms: None,
+            log: None,
+            goal: Bounds::default(),
+            caught_up_ms: None,
+            barren: 0,
+            bytes: 0,
+            stopped: None,
+        }
+    }
+
+    pub(super) fn stop(&mut self, why: &str) {
+        self.stopped = Some(Failure::Refused(format!(
+            "{}-{}: {why}",
+            self.place.0, self.place.1
+        )));
+    }
+
+    /// Whether the last batch must be found on the source again, which has a new leader.
+    fn is_unchecked(&self, log: Log, epoch: i32) -> bool {
+        log.last.is_some() && log.end > self.goal.start && log.checked != Some(epoch)
+    }
+
+    pub(super) fn next(&self, log: Log, epoch: i32, skips_deleted: bool) -> Result<Step, String> {
+        let (Bounds { start, end, .. }, copied) = (self.goal, log.end);
+        if copied > end {
+            return Err(format!(
+                "the source was truncated: it ends at offset {end}, but {copied} was reached; \
+                 {START_OVER}"
+            ));
+        }
+        if copied < start && self.caught_up_ms.is_some() && !skips_deleted {
+            return Err(format!(
+                "the source deleted offsets {copied} to {} before they were copied; pass \
+                 --skip-deleted to go on without them",
+                start - 1
+            ));
+        }
+        Ok(if self.is_unchecked(log, epoch) {
+            Step::Fetch(copied - 1)
+        } else if copied.max(start) < end {
+            Step::Fetch(copied.max(start))
+        } else if log.start < start {
+            let mut import = Import {
+                records: BytesMut::new(),
+                log,
+            };
+            import.fill(start, -1)?;
+            Step::Trim(import)
+        } else {
+            Step::Done
+        })
+    }
+
+    /// What to import of a fetch from the offset `from`. `now_ms` is `None` if deleted records may
+    /// be skipped.
+    pub(super) fn plan(
+        &mut self,
+        log: Log,
+        (from, fetched): (i64, Fetched),
+        now_ms: Option<i64>,
+    ) -> Result<Import, String> {
+        if fetched.topic_id != self.source_id {
+            return Err(format!(
+                "the topic was deleted and recreated on the source; {START_OVER}"
+            ));
+        }
+        let mut import = Import {
+            records: BytesMut::new(),
+            log,
+        };
+        let mut is_unchecked = self.is_unchecked(log, fetched.leader_epoch);
+        if is_unchecked && from >= log.end {
+            // The leader changed during the fetch.
+            return Ok(import);
+        }
+        let mut rest = fetched.data.records.unwrap_or_default();
+        self.barren = if rest.is_empty() {
+            self.barren + u32::from(fetched.is_barren)
+        } else {
+            0
+        };
+        let is_tail_gone = self.barren >= BARREN_MAX && self.tombstone_ms.is_some();
+        let mut reached = if is_tail_gone { self.goal.end } else { log.end };
+        while let Some(batch) = split(&mut rest)? {
+            let header = *batch.header();
+            if std::mem::take(&mut is_unchecked) {
+                self.check_last(log, &header)?;
+            }
+            reached = reached.max(header.last_offset().saturating_add(1).min(self.goal.end));
+            if header.base_offset >= self.goal.end {
+                break;
+            }
+            if header.last_offset() >= import.log.end && !is_filler(&header) {
+                self.check_gap(import.log, header.base_offset, now_ms)?;
+                import.push(&batch)?;
+            }
+        }
+        self.check_gap(import.log, reached, now_ms)?;
+        import.fill(
+            reached,
+            import.log.last.map_or(-1, |last| last.max_timestamp),
+        )?;
+        if !is_unchecked || is_tail_gone {
+            import.log.checked = Some(fetched.leader_epoch);
+        }
+        Ok(import)
+    }
+
+    /// Compares the last copied batch with the first that the source returns from its last offset.
+    fn check_last(&self, log: Log, found: &BatchHeader) -> Result<(), String> {
+        let origin = |it: &BatchHeader| (it.last_offset(), it.producer_id, it.base_sequence);
+        let is_same = log.last.is_some_and(|last| match self.tombstone_ms {
+            None => (last.base_offset, last.crc) == (found.base_offset, found.crc),
+            // Compaction rewrites and removes batches.
+            Some(_) => {
+                found.base_offset >= log.end || is_filler(found) || origin(&last) == origin(found)
+            }
+        });
+        is_same.then_some(()).ok_or_else(|| {
+            let offset = log.end - 1;
+            format!(
+                "the source was truncated and has other records at offset {offset}; {START_OVER}"
+            )
+        })
+    }
+
+    /// A gap may hide a tombstone or a marker that records copied earlier depend on.
+    fn check_gap(&self, log: Log, next: i64, now_ms: Option<i64>) -> Result<(), String> {
+        let (Some(now), Some(since), Some(limit)) = (now_ms, self.caught_up_ms, self.tombstone_ms)
+        else {
+            return Ok(());
+        };
+        if next <= log.end || log.end <= self.goal.start || now.saturating_sub(since) <= limit {
+            return Ok(());
+        }
+        Err(format!(
+            "the copy fell behind by more than delete.retention.ms, and the source has compacted \
+             offset {}, so tombstones may be lost; {START_OVER}, or pass --skip-deleted",
+            log.end
+        ))
+    }
+}
+
+impl Import {
+    fn push(&mut self, batch: &Batch) -> Result<(), String> {
+        let header = *batch.header();
+        let offset = header.base_offset;
+        if offset < self.log.end {
+            return Err(format!(
+                "the source's batch at offset {offset} overlaps the copy; {START_OVER}"
+            ));
+        }
+        if batch.bytes().len() > BATCH_LEN_MAX {
+            return Err(format!(
+                "the batch at offset {offset} is larger than 64 MiB"
+            ));
+        }
+        self.fill(offset, header.max_timestamp)?;
+        self.records.put_slice(batch.bytes());
+        (self.log.end, self.log.last) = (header.last_offset().saturating_add(1), Some(header));
+        Ok(())
+    }
+
+    /// Covers the gap up to `end` with empty batches. Retention judges them by `timestamp`.
+    fn fill(&mut self, end: i64, timestamp: i64) -> Result<(), String> {
+        if end.saturating_sub(self.log.end) > GAP_MAX {
+            return Err(format!(
+                "the gap before offset {end} is larger than 2^47 offsets"
+            ));
+        }
+        while self.log.end < end {
+            let header = BatchHeader {
+                base_offset: self.log.end,
+                batch_length: 0,
+                leader_epoch: -1,
+                magic: 2,
+                crc: 0,
+                attributes: 0,
+                last_offset_delta: i32::try_from(end - self.log.end).unwrap_or(i32::MAX) - 1,
+                base_timestamp: -1,
+                max_timestamp: timestamp,
+                producer_id: ProducerId(-1),
+                producer_epoch: ProducerEpoch(-1),
+                base_sequence: Sequence(-1),
+                records_count: 0,
+            };
+            self.records.put_slice(Batch::assemble(header, &[]).bytes());
+            (self.log.end, self.log.last) = (header.last_offset() + 1, None);
+        }
+        Ok(())
+    }
+
+    pub(super) fn take_records(&mut self) -> Bytes {
+        std::mem::take(&mut self.records).freeze()
+    }
+}
+
+#[cfg(test)]
+#[path = "plan_tests.rs"]
+mod tests;

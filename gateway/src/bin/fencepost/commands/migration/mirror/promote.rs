@@ -1,0 +1,167 @@
+//! The cut-over: turns mirrors into ordinary topics. It cannot be undone.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use gateway::import::{ABORT_TAG, ACKS, COPIED_CONFIG, PROMOTED_CONFIG, SOURCE_CONFIG};
+use kafka_protocol::messages::produce_request::PartitionProduceData;
+
+use super::topics::{set_configs, sum_of_ends};
+use super::{Mirrored, Run};
+use crate::client::configs;
+use crate::client::groups::describe;
+use crate::client::remote::{Bounds, Remote, all};
+use crate::client::topics::Place;
+use crate::commands::migration::select::Selection;
+use crate::output::{Failure, NEXT_COMPLAINT, complain};
+
+/// How long the source's end offsets must stand still.
+const QUIET: Duration = Duration::from_secs(5);
+/// Reasons that are printed.
+const REASONS_MAX: usize = 20;
+
+impl Run<'_> {
+    /// Promotes the mirrors, which have just been copied, if nobody uses the source any more.
+    pub(super) async fn cut_over(&mut self) -> Result<(), Failure> {
+        let mirrors = self.mirrors();
+        self.source.client.pause(QUIET).await;
+        let mut reasons = self.unfinished(&mirrors).await?;
+        let groups = self
+            .arguments
+            .selection
+            .groups(&mut self.source, &mirrors, true)
+            .await?;
+        for (name, group) in &groups {
+            let described = self
+                .source
+                .persist(async |it| describe(it, name).await)
+                .await?;
+            if !described.members.is_empty() {
+                reasons.push(format!("group {name} still has members on the source"));
+            }
+            reasons.extend(
+                group
+                    .as_ref()
+                    .err()
+                    .map(|why| format!("group {name}: {why}")),
+            );
+        }
+        if reasons.is_empty() {
+            reasons = self.commit_offsets(&groups).await?;
+        }
+        let advice = "nothing was promoted; stop those clients and run the command again";
+        fail_for(reasons, advice)?;
+        self.make_writable().await?;
+        let advice = "the topics are promoted, but a client still used the source; its last \
+                      records are not on the target";
+        fail_for(self.unfinished(&mirrors).await?, advice)
+    }
+
+    /// How the source's partitions differ from their copies.
+    async fn unfinished(&mut self, topics: &[String]) -> Result<Vec<String>, Failure> {
+        self.source.refresh().await?;
+        let bounds = all(self
+            .source
+            .bounds(&self.source.cluster.places(topics))
+            .await)?;
+        let reasons = bounds.iter().filter_map(|(place, bounds)| {
+            let copied = self
+                .copies
+                .get(place)
+                .and_then(|copy| copy.log)
+                .map(|log| log.end);
+            if copied != Some(bounds.end) {
+                return Some(format!("{}-{} is still being written to", place.0, place.1));
+            }
+            open_transaction(place, bounds)
+        });
+        Ok(reasons.collect())
+    }
+
+    pub(super) async fn make_writable(&mut self) -> Result<(), Failure> {
+        let topics: Vec<String> = self.topics.keys().cloned().collect();
+        promote(&mut self.target, &topics).await?;
+        self.topics
+            .values_mut()
+            .for_each(|topic| topic.is_promoted = true);
+        Ok(())
+    }
+}
+
+fn open_transaction((topic, partition): &Place, bounds: &Bounds) -> Option<String> {
+    let offset = bounds.stable;
+    (offset < bounds.end)
+        .then(|| format!("{topic}-{partition} has an open transaction from offset {offset}"))
+}
+
+fn fail_for(mut reasons: Vec<String>, advice: &str) -> Result<(), Failure> {
+    if reasons.is_empty() {
+        return Ok(());
+    }
+    reasons.truncate(REASONS_MAX);
+    reasons.push(advice.to_owned());
+    Err(Failure::Refused(reasons.join(NEXT_COMPLAINT)))
+}
+
+/// Promotes the target's selected mirrors as they are.
+pub(super) async fn forced(
+    selection: &Selection,
+    target: &mut Remote,
+) -> Result<Vec<Mirrored>, Failure> {
+    let names = selection.required(target).await?;
+    let mut mirrors = Vec::new();
+    for (name, configs) in target
+        .persist(async |it| configs::of_each(it, &names).await)
+        .await?
+    {
+        mirrors.extend(configs?.contains_key(SOURCE_CONFIG).then_some(name));
+    }
+    if mirrors.is_empty() {
+        return Err(Failure::Usage(
+            "none of the selected topics on the target is a mirror".to_owned(),
+        ));
+    }
+    promote(target, &mirrors).await?;
+    let rows = mirrors.into_iter().map(|topic| Mirrored {
+        partitions: target.cluster.of(&topic).count(),
+        topic,
+        copied_bytes: 0,
+        state: "promoted",
+    });
+    Ok(rows.collect())
+}
+
+/// Closes the topics to imports first, so that no transaction can be opened after the abort.
+async fn promote(target: &mut Remote, topics: &[String]) -> Result<(), Failure> {
+    for (name, configs) in target
+        .persist(async |it| configs::of_each(it, topics).await)
+        .await?
+    {
+        if !configs::is_mirror(&configs?) {
+            continue;
+        }
+        let bounds = all(target.bounds(&target.cluster.places([&name])).await)?;
+        let promoted = BTreeMap::from([
+            (PROMOTED_CONFIG.to_owned(), "true".to_owned()),
+            (COPIED_CONFIG.to_owned(), sum_of_ends(&bounds)),
+        ]);
+        set_configs(target, &name, &promoted).await?;
+        for open in bounds
+            .iter()
+            .filter_map(|(place, bounds)| open_transaction(place, bounds))
+        {
+            complain(&format!(
+                "warning: {open}; it is aborted here, but the source may commit it"
+            ));
+        }
+    }
+    let mut abort = PartitionProduceData::default();
+    abort.unknown_tagged_fields.insert(ABORT_TAG, Bytes::new());
+    let aborts = target
+        .cluster
+        .places(topics)
+        .into_iter()
+        .map(|place| (place, abort.clone()));
+    all(target.produce(ACKS, &aborts.collect()).await).map(drop)
+}

@@ -1,0 +1,293 @@
+//! Creates the mirror topics, and keeps their partition counts and configs up to date.
+
+use std::collections::BTreeMap;
+
+use gateway::config::TopicRules;
+use gateway::import::{CONFIGS, COPIED_CONFIG, SOURCE_CONFIG};
+use gateway::topic_config::{self, keys};
+use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kafka_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
+use kafka_protocol::messages::{
+    CreatePartitionsRequest, CreateTopicsRequest, IncrementalAlterConfigsRequest, TopicName,
+};
+
+use super::plan::Copy;
+use super::{ROUND_PAUSE, Run};
+use crate::client::configs::{self, Described, OF_TOPIC, Source};
+use crate::client::remote::{Bounds, Remote, all};
+use crate::client::topics::{Place, text};
+use crate::output::{Failure, check, check_said};
+
+/// REQUEST_TIMED_OUT, TOPIC_ALREADY_EXISTS and INVALID_PARTITIONS: the change may have been made,
+/// by a retry or by another mirror. The next look tells.
+const MAYBE_DONE: [i16; 3] = [7, 36, 37];
+
+type Configs = BTreeMap<String, String>;
+
+#[derive(Debug)]
+pub(super) struct Topic {
+    pub(super) is_promoted: bool,
+}
+
+/// The configs that a mirror gets, and why others are left out. Values that have an effect are
+/// copied even where the source has its default, because the target's default might delete data.
+pub(in crate::commands::migration) fn portable(source: &Described) -> (Configs, Vec<String>) {
+    let (mut kept, mut skipped) = (Configs::new(), Vec::new());
+    for (key, config) in source {
+        let has_effect = keys::find(key).is_some_and(|it| matches!(it.usage, keys::Use::Rules(_)));
+        let is_wanted =
+            (has_effect || config.source == Source::Topic) && !CONFIGS.contains(&key.as_str());
+        let Some(value) = config.value.clone().filter(|_| is_wanted) else {
+            continue;
+        };
+        let alone = Configs::from([(key.clone(), value)]);
+        match topic_config::applied(&TopicRules::default(), &alone)
+            .refused
+            .pop()
+        {
+            None => kept.extend(alone),
+            Some(why) => skipped.push(why),
+        }
+    }
+    (kept, skipped)
+}
+
+impl Run<'_> {
+    /// Brings the target's topics into line, and lists their partitions in `copies`.
+    pub(super) async fn sync_topics(&mut self) -> Result<(), Failure> {
+        let mut late = None;
+        while !self.look_at_topics().await? {
+            let now = self.target.client.monotonic();
+            if now > *late.get_or_insert(self.target.deadline()) {
+                return Err(Failure::TimedOut(
+                    "the target has not applied a topic change".to_owned(),
+                ));
+            }
+            self.target.client.pause(ROUND_PAUSE / 4).await;
+        }
+        Ok(())
+    }
+
+    /// Returns whether nothing had to be changed.
+    async fn look_at_topics(&mut self) -> Result<bool, Failure> {
+        self.source.refresh().await?;
+        self.target.refresh().await?;
+        let names = self.arguments.selection.matching(&self.source.cluster);
+        let mut present = names.clone();
+        present.retain(|name| self.target.cluster.topics.contains_key(name));
+        let source = self
+            .source
+            .persist(async |it| configs::of_each(it, &names).await)
+            .await?;
+        let target = self
+            .target
+            .persist(async |it| configs::of_each(it, &present).await)
+            .await?;
+        // Every topic is checked before any is changed.
+        let mut checked = Vec::new();
+        for (name, configs) in source {
+            check(self.source.cluster.topics[&name].code, || {
+                format!("source topic {name}")
+            })?;
+            let there = target
+                .get(&name)
+                .map(|it| it.as_ref().map_err(Clone::clone))
+                .transpose()?;
+            if let Some(there) = there {
+                self.check_identity(&name, there)?;
+                // A follower lets go of a topic that is promoted while it runs.
+                if !self.topics.contains_key(&name) {
+                    self.check_complete(&name, there).await?;
+                }
+            }
+            checked.push((name, configs?, there));
+        }
+        for name in std::mem::take(&mut self.topics)
+            .into_keys()
+            .filter(|it| !names.contains(it))
+        {
+            self.warn(&format!(
+                "topic {name} was deleted on the source; its mirror is kept"
+            ));
+        }
+        let mut is_settled = true;
+        for (name, configs, there) in checked {
+            let is_promoted = there.is_some_and(|there| !configs::is_mirror(there));
+            self.topics.insert(name.clone(), Topic { is_promoted });
+            if !is_promoted {
+                is_settled &= self.sync_topic(&name, &configs, there).await?;
+            }
+        }
+        Ok(is_settled)
+    }
+
+    fn identity(&self, topic: &str) -> String {
+        format!(
+            "{}/{}",
+            self.source.cluster.id,
+            self.source.cluster.topic_id(topic)
+        )
+    }
+
+    fn check_identity(&self, name: &str, there: &Described) -> Result<(), Failure> {
+        let found = configs::value(there, SOURCE_CONFIG);
+        let why = match found.map(|found| (found, found.rsplit_once('/'))) {
+            Some((found, _)) if found == self.identity(name) => return Ok(()),
+            Some((_, Some((cluster, _)))) if cluster == self.source.cluster.id => {
+                "was deleted and recreated on the source since it was mirrored".to_owned()
+            }
+            Some((found, _)) => format!("on the target is a mirror of another cluster ({found})"),
+            None => "already exists on the target and is not a mirror".to_owned(),
+        };
+        Err(Failure::Refused(format!(
+            "topic {name} {why}; delete it on the target, or leave it out with --topics"
+        )))
+    }
+
+    /// A promoted topic takes no more records, which must not pass for a complete copy.
+    async fn check_complete(&mut self, name: &String, there: &Described) -> Result<(), Failure> {
+        let Some(copied) = configs::value(there, COPIED_CONFIG) else {
+            return Ok(());
+        };
+        let places = self.source.cluster.places([name]);
+        if sum_of_ends(&all(self.source.bounds(&places).await)?) == copied {
+            return Ok(());
+        }
+        Err(Failure::Refused(format!(
+            "topic {name} was already promoted or detached, and lacks what the source got since; \
+             delete it on the target to copy it again, or leave it out with --topics"
+        )))
+    }
+
+    async fn sync_topic(
+        &mut self,
+        name: &str,
+        source: &Described,
+        there: Option<&Described>,
+    ) -> Result<bool, Failure> {
+        let (mut wanted, skipped) = portable(source);
+        for why in skipped {
+            self.warn(&format!("topic {name}: a config is not copied: {why}"));
+        }
+        let count = |of: &Remote| i32::try_from(of.cluster.of(name).count()).unwrap_or(i32::MAX);
+        let partitions = count(&self.source);
+        let Some(there) = there else {
+            self.copies.retain(|place, _| place.0 != name);
+            wanted.insert(SOURCE_CONFIG.to_owned(), self.identity(name));
+            return create(&mut self.target, name, partitions, &wanted)
+                .await
+                .map(|()| false);
+        };
+        let is_set = |key: &String, value: &String| {
+            there
+                .get(key)
+                .is_some_and(|it| it.source == Source::Topic && it.value.as_ref() == Some(value))
+        };
+        wanted.retain(|key, value| !is_set(key, value));
+        if !wanted.is_empty() {
+            return set_configs(&mut self.target, name, &wanted)
+                .await
+                .map(|()| false);
+        }
+        if count(&self.target) < partitions {
+            return grow(&mut self.target, name, partitions)
+                .await
+                .map(|()| false);
+        }
+        let retention =
+            configs::value(source, "delete.retention.ms").and_then(|it| it.parse().ok());
+        let tombstone_ms = configs::is_compacted(source).then_some(retention.unwrap_or(i64::MAX));
+        for (place, _) in self.source.cluster.of(name) {
+            let new = || Copy::new(place.clone(), self.source.cluster.topic_id(name));
+            self.copies
+                .entry(place.clone())
+                .or_insert_with(new)
+                .tombstone_ms = tombstone_ms;
+        }
+        Ok(true)
+    }
+}
+
+/// The value of [`COPIED_CONFIG`] for partitions with these bounds.
+pub(super) fn sum_of_ends(bounds: &BTreeMap<Place, Bounds>) -> String {
+    let ends = bounds.values().map(|bounds| i128::from(bounds.end));
+    ends.sum::<i128>().to_string()
+}
+
+fn check_change(
+    code: i16,
+    said: Option<&kafka_protocol::protocol::StrBytes>,
+    topic: &str,
+) -> Result<(), Failure> {
+    // INVALID_PARTITIONS is also what a limit on the partition count gives.
+    let is_limit = code == 37 && !said.is_some_and(|said| said.contains("already"));
+    let code = if MAYBE_DONE.contains(&code) && !is_limit {
+        0
+    } else {
+        code
+    };
+    check_said(code, said, || format!("topic {topic} on the target"))
+}
+
+pub(in crate::commands::migration) async fn create(
+    target: &mut Remote,
+    name: &str,
+    partitions: i32,
+    configs: &Configs,
+) -> Result<(), Failure> {
+    let configs = configs.iter().map(|(key, value)| {
+        CreatableTopicConfig::default()
+            .with_name(text(key))
+            .with_value(Some(text(value)))
+    });
+    let topic = CreatableTopic::default()
+        .with_name(TopicName(text(name)))
+        .with_num_partitions(partitions)
+        .with_replication_factor(-1)
+        .with_configs(configs.collect());
+    let request = CreateTopicsRequest::default().with_topics(vec![topic]);
+    let response = target
+        .persist(async |it| it.call(None, |_| request.clone()).await)
+        .await?;
+    let mut results = response.topics.iter();
+    results.try_for_each(|it| check_change(it.error_code, it.error_message.as_ref(), name))
+}
+
+async fn grow(target: &mut Remote, name: &str, partitions: i32) -> Result<(), Failure> {
+    let topic = CreatePartitionsTopic::default()
+        .with_name(TopicName(text(name)))
+        .with_count(partitions)
+        .with_assignments(None);
+    let request = CreatePartitionsRequest::default().with_topics(vec![topic]);
+    let response = target
+        .persist(async |it| it.call(None, |_| request.clone()).await)
+        .await?;
+    let mut results = response.results.iter();
+    results.try_for_each(|it| check_change(it.error_code, it.error_message.as_ref(), name))
+}
+
+pub(super) async fn set_configs(
+    target: &mut Remote,
+    name: &str,
+    configs: &Configs,
+) -> Result<(), Failure> {
+    let configs = configs.iter().map(|(key, value)| {
+        AlterableConfig::default()
+            .with_name(text(key))
+            .with_value(Some(text(value)))
+    });
+    let resource = AlterConfigsResource::default()
+        .with_resource_type(OF_TOPIC)
+        .with_resource_name(text(name))
+        .with_configs(configs.collect());
+    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+    let response = target
+        .persist(async |it| it.call(None, |_| request.clone()).await)
+        .await?;
+    let what = || format!("topic {name} on the target");
+    let mut results = response.responses.iter();
+    results.try_for_each(|it| check_said(it.error_code, it.error_message.as_ref(), what))
+}

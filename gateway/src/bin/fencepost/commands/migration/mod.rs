@@ -1,0 +1,57 @@
+//! The commands that test and perform a move from another Kafka cluster, and what they share.
+
+mod assess;
+mod drill;
+mod mirror;
+mod report;
+mod select;
+mod verify;
+
+use std::time::Duration;
+
+pub(crate) use assess::Assess;
+pub(crate) use drill::Drill;
+pub(crate) use mirror::Mirror;
+pub(crate) use verify::Verify;
+
+use crate::output::Failure;
+
+/// Pairs of connections that copy or compare at the same time.
+const WORKERS: usize = 4;
+/// The default of `--timeout`. It outlasts a failover.
+const TIMEOUT_MS: u64 = 30_000;
+
+/// Here exit code 4 means inconclusive, so a timeout counts as unreachable.
+fn timeout_as_unreachable(failure: Failure) -> Failure {
+    match failure {
+        Failure::TimedOut(why) => Failure::Unreachable(why),
+        other => other,
+    }
+}
+
+/// For a check that could not be completed. Exit code 1 is kept for findings.
+fn incomplete(failure: Failure) -> Failure {
+    match failure {
+        Failure::Refused(why) => Failure::Inconclusive(why),
+        other => timeout_as_unreachable(other),
+    }
+}
+
+/// Parses a number of seconds, or a duration with a unit, of at most a day.
+fn duration(text: &str) -> Result<Duration, &'static str> {
+    let seconds = text
+        .parse()
+        .ok()
+        .and_then(|it| Duration::try_from_secs_f64(it).ok());
+    let with_unit = || text.parse::<jiff::SignedDuration>().ok()?.try_into().ok();
+    let parsed = seconds
+        .or_else(with_unit)
+        .filter(|it| *it <= Duration::from_hours(24));
+    parsed.ok_or("must be a duration of at most 24h, such as 10s or 500ms")
+}
+
+/// `count` with its noun, such as `1 record`.
+fn counted(count: impl std::fmt::Display, noun: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
+}

@@ -1,0 +1,253 @@
+//! The findings of `assess`, `verify` and `drill`, as text, JSON, JUnit XML or HTML.
+
+use std::fs::File;
+use std::io::Write as _;
+use std::path::{Path, PathBuf};
+
+use clap::{Args, ValueEnum};
+use serde::Serialize;
+use serde_json::json;
+
+use crate::output::{Failure, Format, Row, printable, render};
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct Reporting {
+    /// Report format
+    #[arg(long, value_enum, default_value_t = Kind::Text)]
+    format: Kind,
+    /// Write the report to this file, and print it as text
+    #[arg(long, value_name = "FILE")]
+    output: Option<PathBuf>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Kind {
+    Text,
+    Json,
+    Junit,
+    Html,
+}
+
+/// The gravest comes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Level {
+    Fail,
+    Unknown,
+    Note,
+    Pass,
+}
+
+/// A command's word for each [`Level`].
+pub(super) type Words = [&'static str; 4];
+
+#[derive(Debug, Default, Serialize)]
+struct Finding {
+    verdict: &'static str,
+    subject: String,
+    check: &'static str,
+    detail: String,
+}
+
+impl Row for Finding {
+    const HEADINGS: &'static [&'static str] = &["VERDICT", "SUBJECT", "CHECK", "DETAIL"];
+
+    fn cells(&self) -> Vec<String> {
+        [self.verdict, &self.subject, self.check, &self.detail]
+            .map(str::to_owned)
+            .into()
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Report {
+    title: String,
+    words: Words,
+    /// By level.
+    findings: [Vec<Finding>; 4],
+}
+
+impl Report {
+    pub(super) fn new(title: String, words: Words) -> Self {
+        Self {
+            title,
+            words,
+            findings: Default::default(),
+        }
+    }
+
+    pub(super) fn add(
+        &mut self,
+        level: Level,
+        subject: impl Into<String>,
+        check: &'static str,
+        detail: impl Into<String>,
+    ) {
+        self.findings[level as usize].push(Finding {
+            verdict: self.words[level as usize],
+            subject: subject.into(),
+            check,
+            detail: detail.into(),
+        });
+    }
+
+    fn count(&self, level: Level) -> usize {
+        self.findings[level as usize].len()
+    }
+
+    fn level(&self) -> Level {
+        let mut grave = [Level::Fail, Level::Unknown].into_iter();
+        grave
+            .find(|level| self.count(*level) > 0)
+            .unwrap_or(Level::Pass)
+    }
+
+    fn all(&self) -> impl Iterator<Item = (Level, &Finding)> {
+        let levels = [Level::Fail, Level::Unknown, Level::Note, Level::Pass].into_iter();
+        levels.flat_map(|level| {
+            self.findings[level as usize]
+                .iter()
+                .map(move |it| (level, it))
+        })
+    }
+
+    fn summary(&self) -> String {
+        let counts = self
+            .findings
+            .iter()
+            .zip(self.words)
+            .filter(|(all, _)| !all.is_empty());
+        let counts: Vec<_> = counts
+            .map(|(all, word)| format!("{word}: {}", all.len()))
+            .collect();
+        format!(
+            "Result: {} ({})",
+            self.words[self.level() as usize],
+            counts.join(", ")
+        )
+    }
+
+    fn json(&self) -> String {
+        let findings: Vec<_> = self.all().map(|(_, finding)| finding).collect();
+        let result = self.words[self.level() as usize];
+        format!(
+            "{:#}\n",
+            json!({"title": self.title, "result": result, "findings": findings})
+        )
+    }
+
+    fn junit(&self) -> String {
+        let is_skipped = |finding: &Finding| finding.verdict == "skipped";
+        let case = |(level, finding): (Level, &Finding)| {
+            let detail = escape(&finding.detail);
+            let body = match level {
+                Level::Fail => format!("<failure message=\"{detail}\"/>"),
+                Level::Unknown => format!("<error message=\"{detail}\"/>"),
+                _ if is_skipped(finding) => format!("<skipped message=\"{detail}\"/>"),
+                _ => format!("<system-out>{}: {detail}</system-out>", finding.verdict),
+            };
+            let (class, name) = (escape(&finding.subject), finding.check);
+            format!("<testcase classname=\"{class}\" name=\"{name}\">{body}</testcase>")
+        };
+        format!(
+            "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites>\n<testsuite name=\"{}\" \
+             tests=\"{}\" failures=\"{}\" errors=\"{}\" skipped=\"{}\">\n{}\n</testsuite>\n\
+             </testsuites>\n",
+            escape(&self.title),
+            self.all().count(),
+            self.count(Level::Fail),
+            self.count(Level::Unknown),
+            self.all()
+                .filter(|(_, finding)| is_skipped(finding))
+                .count(),
+            self.all().map(case).collect::<Vec<_>>().join("\n"),
+        )
+    }
+
+    fn html(&self) -> String {
+        let row = |(level, finding): (Level, &Finding)| {
+            let cells: Vec<_> = finding.cells().iter().map(|cell| escape(cell)).collect();
+            format!(
+                "<tr class=\"{level:?}\"><td>{}</td></tr>",
+                cells.join("</td><td>")
+            )
+        };
+        format!(
+            include_str!("report.html"),
+            title = escape(&self.title),
+            summary = self.summary(),
+            rows = self.all().map(row).collect::<Vec<_>>().join("\n"),
+        )
+    }
+}
+
+/// Makes text safe in XML and HTML, as content and in double quotes.
+fn escape(text: &str) -> String {
+    let text = printable(text)
+        .replace(['\u{fffe}', '\u{ffff}'], "\u{fffd}")
+        .replace('&', "&amp;");
+    text.replace('<', "&lt;")
+        .replace('>', "&gt;")
+        .replace('"', "&quot;")
+}
+
+/// Replaces the content of a file that an argument names.
+pub(super) fn write_file(path: &Path, text: &str) -> Result<(), Failure> {
+    let written = File::create(path).and_then(|mut file| file.write_all(text.as_bytes()));
+    written.map_err(|error| Failure::Usage(format!("failed to write {}: {error}", path.display())))
+}
+
+impl Reporting {
+    /// Empties the output file, so that a wrong path fails early and no old report is left.
+    pub(super) fn begin(&self) -> Result<(), Failure> {
+        self.output
+            .as_ref()
+            .map_or(Ok(()), |path| write_file(path, ""))
+    }
+
+    /// The output and exit code for `report`.
+    pub(super) fn finish(&self, report: Report) -> Result<String, Failure> {
+        let first = report.all().next();
+        let first = first.map(|(_, it)| format!("{}: {}: {}", it.verdict, it.subject, it.detail));
+        let (level, summary) = (report.level(), report.summary());
+        let formatted = match self.format {
+            Kind::Text => None,
+            Kind::Json => Some(report.json()),
+            Kind::Junit => Some(report.junit()),
+            Kind::Html => Some(report.html()),
+        };
+        let rows: Vec<Finding> = report.findings.into_iter().flatten().collect();
+        let text = format!("{}\n{summary}\n", render(&rows, Format::Table)?);
+        let output = match &self.output {
+            Some(path) => write_file(path, formatted.as_ref().unwrap_or(&text)).map(|()| text)?,
+            None => formatted.unwrap_or(text),
+        };
+        match (level, first) {
+            (Level::Fail, Some(first)) => Err(Failure::Refused(first).after(output)),
+            (Level::Unknown, Some(first)) => Err(Failure::Inconclusive(first).after(output)),
+            _ => Ok(output),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_stay_text() {
+        let hostile = "<script>\"&\u{1b}[2J\u{ffff}";
+        let mut report = Report::new(hostile.to_owned(), ["bad", "unknown", "note", "good"]);
+        report.add(Level::Pass, "a", "records", hostile);
+        report.add(Level::Fail, hostile, "records", hostile);
+        for page in [report.html(), report.junit()] {
+            assert!(page.contains("&lt;script&gt;&quot;&amp;\\u{1b}[2J\u{fffd}"));
+            assert!(!page.contains("<script") && !page.contains(['\u{1b}', '\u{ffff}']));
+        }
+        assert!(
+            report
+                .junit()
+                .contains("tests=\"2\" failures=\"1\" errors=\"0\"")
+        );
+        assert_eq!(report.summary(), "Result: bad (bad: 1, good: 1)");
+    }
+}

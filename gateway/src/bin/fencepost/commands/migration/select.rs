@@ -1,0 +1,160 @@
+//! Which topics and groups a command is about.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use regex_automata::meta::Regex;
+
+use crate::client::groups::{self, Committed, Listed};
+use crate::client::remote::Remote;
+use crate::client::topics::{Cluster, Place};
+use crate::output::Failure;
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct Selection {
+    /// Comma-separated regular expressions, each matching a whole topic name [default: every topic
+    /// that does not start with two underscores]
+    #[arg(long, value_name = "PATTERN", value_parser = Patterns::parse)]
+    topics: Option<Patterns>,
+    /// The same for group IDs; an empty value selects none [default: every group with offsets on
+    /// the topics]
+    #[arg(long, value_name = "PATTERN", value_parser = Patterns::parse)]
+    groups: Option<Patterns>,
+}
+
+#[derive(Debug, Clone)]
+struct Patterns(Vec<(String, Regex)>);
+
+impl Patterns {
+    fn parse(text: &str) -> Result<Self, String> {
+        // A comma in braces belongs to a repetition, such as `{1,3}`.
+        let mut in_braces = false;
+        let parts = text.split(|c| {
+            in_braces = (in_braces || c == '{') && c != '}';
+            c == ',' && !in_braces
+        });
+        let compile = |part: &str| {
+            let regex = Regex::new(part)
+                .ok()
+                .and(Regex::new(&format!(r"\A(?:{part})\z")).ok());
+            let why = || format!("{part} is not a regular expression; `.*` matches any text");
+            Ok((part.to_owned(), regex.ok_or_else(why)?))
+        };
+        let parts = parts.map(str::trim).filter(|part| !part.is_empty());
+        parts.map(compile).collect::<Result<_, _>>().map(Self)
+    }
+
+    fn matches(&self, name: &str) -> bool {
+        self.0.iter().any(|(_, regex)| regex.is_match(name))
+    }
+
+    /// A pattern that matches nothing is most likely a typing error, or a missing permission.
+    fn check(&self, kind: &str, names: &[&String]) -> Result<(), Failure> {
+        let is_unused =
+            |it: &&(String, Regex)| !names.iter().any(|name| it.1.is_match(name.as_str()));
+        self.0
+            .iter()
+            .find(is_unused)
+            .map_or(Ok(()), |(pattern, _)| {
+                Err(Failure::Usage(format!(
+                    "no {kind} that this client may see matches {pattern}"
+                )))
+            })
+    }
+}
+
+/// A group's offsets on the selected topics.
+pub(super) type Group = Result<BTreeMap<Place, Committed>, Failure>;
+
+impl Selection {
+    /// The topics that match now.
+    pub(super) fn matching(&self, cluster: &Cluster) -> Vec<String> {
+        let wanted = |name: &&String| self.topics.as_ref().is_none_or(|it| it.matches(name));
+        let names = cluster.topics.keys().filter(|name| !name.starts_with("__"));
+        names.filter(wanted).cloned().collect()
+    }
+
+    /// The same, after checking that every pattern matches something.
+    pub(super) async fn checked(&self, remote: &mut Remote) -> Result<Vec<String>, Failure> {
+        let topics = self.matching(&remote.cluster);
+        if let Some(patterns) = &self.topics {
+            patterns.check("topic", &Vec::from_iter(&topics))?;
+        }
+        if let Some(patterns) = &self.groups {
+            let listed = list(remote).await?;
+            let names: Vec<_> = listed.iter().map(|it| &it.group).collect();
+            patterns.check("group", &names)?;
+        }
+        Ok(topics)
+    }
+
+    /// The same, if there must be a topic.
+    pub(super) async fn required(&self, remote: &mut Remote) -> Result<Vec<String>, Failure> {
+        let topics = self.checked(remote).await?;
+        if topics.is_empty() {
+            return Err(Failure::Usage(
+                "there is no topic that this client may see".to_owned(),
+            ));
+        }
+        Ok(topics)
+    }
+
+    pub(super) fn has_topic_patterns(&self) -> bool {
+        self.topics.is_some()
+    }
+
+    pub(super) fn has_group(&self, name: &str) -> bool {
+        self.groups
+            .as_ref()
+            .is_none_or(|patterns| patterns.matches(name))
+    }
+
+    /// The selected groups that have offsets on `topics`, which are sorted, or whose offsets cannot
+    /// be read. Only listed groups are looked up: FindCoordinator might create a topic on Kafka.
+    pub(super) async fn groups(
+        &self,
+        remote: &mut Remote,
+        topics: &[String],
+        stable: bool,
+    ) -> Result<BTreeMap<String, Group>, Failure> {
+        let mut found = BTreeMap::new();
+        for listed in list(remote).await? {
+            let name = listed.group.clone();
+            if !self.has_group(&name) || listed.kind.eq_ignore_ascii_case("share") {
+                continue;
+            }
+            let read =
+                remote.persist(async |client| groups::committed(client, &name, stable).await);
+            let mut offsets = read.await;
+            match &mut offsets {
+                Ok(offsets) => offsets.retain(|place, _| topics.binary_search(&place.0).is_ok()),
+                Err(failure) if failure.is_of_the_connection() => return Err(failure.clone()),
+                Err(_) => {}
+            }
+            if !offsets.as_ref().is_ok_and(BTreeMap::is_empty) {
+                found.insert(name, offsets);
+            }
+        }
+        Ok(found)
+    }
+}
+
+pub(super) async fn list(remote: &mut Remote) -> Result<Vec<Listed>, Failure> {
+    remote
+        .persist(async |client| groups::list(client, &[], &[]).await)
+        .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn patterns_match_whole_names() {
+        let patterns = Patterns::parse("orders.*, a{1,2},x|y").unwrap();
+        let matched =
+            ["orders-eu", "my-orders", "aa", "aaa", "y", "xy"].map(|it| patterns.matches(it));
+        assert_eq!(matched, [true, false, true, false, true, false]);
+        assert!(Patterns::parse("*").is_err() && Patterns::parse("a)|(b").is_err());
+    }
+}

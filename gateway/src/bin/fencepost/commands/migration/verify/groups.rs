@@ -1,0 +1,249 @@
+//! Whether each group of LEFT would resume at the same record on RIGHT.
+
+use std::collections::BTreeMap;
+
+use super::partition::{Outcome, Pair};
+use super::{Match, Sides, Verify};
+use crate::client::cursor::Cursor;
+use crate::client::remote::{Remote, all};
+use crate::client::topics::Place;
+use crate::commands::group::plan;
+use crate::commands::migration::counted;
+use crate::commands::migration::report::{Level, Report};
+use crate::output::Failure;
+
+/// By group, under LEFT's topic names.
+type Offsets = BTreeMap<String, Result<BTreeMap<Place, i64>, Failure>>;
+
+pub(super) struct Resumption {
+    /// LEFT's offsets at the start. RIGHT must reach them.
+    left: Offsets,
+    right: Offsets,
+    has_right_moved: bool,
+}
+
+async fn read(
+    verify: &Verify,
+    remote: &mut Remote,
+    topics: &[String],
+    prefix: &str,
+) -> Result<Offsets, Failure> {
+    let named: Vec<String> = topics
+        .iter()
+        .map(|topic| format!("{prefix}{topic}"))
+        .collect();
+    let groups = verify
+        .selection
+        .groups(remote, &named, false)
+        .await?
+        .into_iter();
+    let groups = groups.map(|(name, group)| {
+        let offsets = group.map(|offsets| {
+            let offsets = offsets.into_iter();
+            offsets
+                .map(|(at, it)| ((at.0[prefix.len()..].to_owned(), at.1), it.offset))
+                .collect()
+        });
+        (name, offsets)
+    });
+    Ok(groups.collect())
+}
+
+fn find(offsets: &Offsets, group: &str, place: &Place) -> Option<i64> {
+    offsets.get(group)?.as_ref().ok()?.get(place).copied()
+}
+
+impl Resumption {
+    pub(super) async fn read(
+        verify: &Verify,
+        sides: &mut Sides,
+        topics: &[String],
+    ) -> Result<Self, Failure> {
+        Ok(Self {
+            right: read(verify, &mut sides.right, topics, &verify.on_right("")).await?,
+            left: read(verify, &mut sides.left, topics, "").await?,
+            has_right_moved: false,
+        })
+    }
+
+    pub(super) async fn refresh(
+        &mut self,
+        verify: &Verify,
+        sides: &mut Sides,
+        topics: &[String],
+    ) -> Result<(), Failure> {
+        let right = read(verify, &mut sides.right, topics, &verify.on_right("")).await?;
+        self.has_right_moved |= right != self.right;
+        self.right = right;
+        Ok(())
+    }
+
+    /// Group, partition and offset of every commit on LEFT.
+    fn commits(&self) -> impl Iterator<Item = (&str, &Place, i64)> {
+        self.left.iter().flat_map(|(group, offsets)| {
+            offsets
+                .iter()
+                .flatten()
+                .map(move |(place, offset)| (group.as_str(), place, *offset))
+        })
+    }
+
+    /// Asks `pairs`, which are sorted, to find the committed offsets on RIGHT.
+    pub(super) fn watch(&self, pairs: &mut [Pair]) {
+        for (_, place, offset) in self.commits() {
+            if let Ok(at) = pairs.binary_search_by(|pair| pair.left.cmp(place)) {
+                pairs[at].watched.insert(offset, None);
+            }
+        }
+    }
+
+    pub(super) fn have_settled(&self) -> bool {
+        self.commits()
+            .all(|(group, place, offset)| find(&self.right, group, place) >= Some(offset))
+    }
+
+    /// Reports on each group. Returns a reset plan with the offsets that are right for RIGHT.
+    pub(super) async fn compare(
+        &self,
+        verify: &Verify,
+        sides: &mut Sides,
+        (topics, pairs): (&[String], &[Pair]),
+        report: &mut Report,
+    ) -> Result<String, Failure> {
+        let latest = read(verify, &mut sides.left, topics, "").await?;
+        let mut reset = String::new();
+        for (group, offsets) in &self.left {
+            let subject = &format!("group {group}");
+            let offsets = match (offsets, self.right.get(group)) {
+                (Err(why), _) | (_, Some(Err(why))) => {
+                    report.add(Level::Unknown, subject, "offsets", why.to_string());
+                    continue;
+                }
+                (Ok(offsets), _) => offsets,
+            };
+            let mut equal = 0;
+            for (place, &offset) in offsets {
+                // A partition that is missing on a side is a difference of its own.
+                let Ok(pair) = pairs
+                    .binary_search_by(|it| it.left.cmp(place))
+                    .map(|at| &pairs[at])
+                else {
+                    continue;
+                };
+                let commit = Commit {
+                    offset,
+                    latest: find(&latest, group, place).unwrap_or(offset),
+                    expected: match verify.pairing {
+                        Match::Offset => Some(offset),
+                        Match::Content => pair.watched.get(&offset).copied().flatten(),
+                    },
+                    found: find(&self.right, group, place),
+                };
+                let line = |offset| plan::line(Some(group), &pair.right.0, place.1, offset);
+                reset.extend(commit.expected.map(line));
+                let judged = self
+                    .judge(verify.pairing, &mut sides.right, pair, commit)
+                    .await;
+                match judged.unwrap_or_else(|why| Some((Level::Unknown, why.to_string()))) {
+                    Some((level, why)) => {
+                        report.add(
+                            level,
+                            subject,
+                            "offsets",
+                            format!("{}-{}: {why}", place.0, place.1),
+                        );
+                    }
+                    None => equal += 1,
+                }
+            }
+            if equal > 0 {
+                let detail = format!(
+                    "resumes at the same record in {}",
+                    counted(equal, "partition")
+                );
+                report.add(Level::Pass, subject, "offsets", detail);
+            }
+        }
+        Ok(reset)
+    }
+
+    /// `None` if the group resumes at the same record.
+    async fn judge(
+        &self,
+        pairing: Match,
+        right: &mut Remote,
+        pair: &Pair,
+        commit: Commit,
+    ) -> Result<Option<(Level, String)>, Failure> {
+        let Commit {
+            offset,
+            latest,
+            expected,
+            found,
+        } = commit;
+        let level = if self.has_right_moved {
+            Level::Unknown
+        } else {
+            Level::Fail
+        };
+        let Some(found) = found else {
+            return Ok(Some((
+                level,
+                format!("offset {offset} on LEFT, but none on RIGHT"),
+            )));
+        };
+        let Some(expected) = expected else {
+            let why =
+                format!("offset {offset} of LEFT cannot be located, as the logs differ before it");
+            return Ok(Some((Level::Unknown, why)));
+        };
+        if found == expected || (pairing == Match::Offset && (offset..=latest).contains(&found)) {
+            return Ok(None);
+        }
+        // Records that LEFT has deleted cannot be skipped.
+        let expected = match (&pair.bounds, pairing) {
+            (Ok([left, _]), Match::Offset) => expected.max(left.start),
+            _ => expected,
+        };
+        let bounds = all(right.bounds([&pair.right]).await)?[&pair.right];
+        let between = expected.min(found).max(bounds.start)..expected.max(found).min(bounds.stable);
+        let count = Cursor::new(right, &pair.right, between, pair.is_compacted)
+            .count()
+            .await?;
+        // Outside the log, a consumer's auto.offset.reset decides where it resumes.
+        let is_inside = |offset| (bounds.start..=bounds.end).contains(&offset);
+        let at = format!("offset {offset} on LEFT, {found} on RIGHT");
+        Ok(Some(if is_inside(expected) && !is_inside(found) {
+            (Level::Fail, format!("{at}, which is outside its log"))
+        } else if count > 0 {
+            let verb = if found > expected { "skip" } else { "replay" };
+            let level = if pairing == Match::Content && latest != offset {
+                Level::Unknown
+            } else {
+                level
+            };
+            (
+                level,
+                format!("{at}; the group would {verb} {}", counted(count, "record")),
+            )
+        } else if matches!(pair.outcome, Outcome::Equal(_)) {
+            return Ok(None);
+        } else {
+            (
+                Level::Unknown,
+                format!("{at}; the records between them cannot be compared"),
+            )
+        }))
+    }
+}
+
+/// A group's position in one partition.
+#[derive(Debug, Clone, Copy)]
+struct Commit {
+    /// On LEFT, at the start and now.
+    offset: i64,
+    latest: i64,
+    /// On RIGHT, where `offset` should be and where the group is.
+    expected: Option<i64>,
+    found: Option<i64>,
+}

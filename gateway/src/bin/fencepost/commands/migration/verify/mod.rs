@@ -1,0 +1,208 @@
+//! `fencepost verify`: compares two clusters. LEFT is the reference. Neither is written to.
+
+mod groups;
+mod partition;
+mod records;
+mod table;
+mod topics;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use futures_util::future::join_all;
+
+use self::groups::Resumption;
+use self::partition::{Outcome, Pair};
+use super::report::{Level, Report, Reporting, write_file};
+use super::select::Selection;
+use super::{TIMEOUT_MS, WORKERS, counted, duration, incomplete};
+use crate::client::Connect;
+use crate::client::remote::Remote;
+use crate::client::security::Security;
+use crate::output::Failure;
+
+const POLL: Duration = Duration::from_millis(250);
+
+/// Arguments of `fencepost verify`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct Verify {
+    /// Bootstrap address of the reference cluster
+    left: String,
+    /// Bootstrap address of the copy
+    right: String,
+    #[command(flatten)]
+    selection: Selection,
+    /// How records are paired: by offset, or by their order in a copy with other offsets
+    #[arg(long = "match", value_name = "HOW", value_enum, default_value_t = Match::Offset)]
+    pairing: Match,
+    /// Prefix of the topic names on RIGHT, such as "source." after MirrorMaker 2
+    #[arg(long, value_name = "PREFIX")]
+    right_prefix: Option<String>,
+    /// How long RIGHT may take to catch up
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = duration)]
+    settle: Duration,
+    /// Include the keys and values of differing records in the report
+    #[arg(long)]
+    show_records: bool,
+    /// Write the offsets at which LEFT's groups resume on RIGHT, for group reset-offsets
+    /// --from-file
+    #[arg(long, value_name = "FILE")]
+    offsets_out: Option<PathBuf>,
+    /// Memory for key and record tables; a larger partition is read several times
+    #[arg(long, value_name = "MIB", default_value_t = 256)]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..))]
+    memory: u16,
+    /// Properties file with the TLS and SASL settings of LEFT
+    #[arg(long, value_name = "FILE", value_parser = Security::read)]
+    left_config: Option<Security>,
+    /// Properties file with the TLS and SASL settings of RIGHT
+    #[arg(long, value_name = "FILE", value_parser = Security::read)]
+    right_config: Option<Security>,
+    /// Time to wait for a response, in milliseconds
+    #[arg(long, value_name = "MS", default_value_t = TIMEOUT_MS)]
+    timeout: u64,
+    #[command(flatten)]
+    reporting: Reporting,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Match {
+    Offset,
+    Content,
+}
+
+/// Connections to both clusters.
+struct Sides {
+    left: Remote,
+    right: Remote,
+}
+
+impl Verify {
+    /// Runs the command.
+    pub(crate) async fn run(self) -> Result<String, Failure> {
+        self.reporting.begin()?;
+        let report = Box::pin(self.compare()).await.map_err(incomplete)?;
+        self.reporting.finish(report)
+    }
+
+    fn on_right(&self, topic: &str) -> String {
+        format!(
+            "{}{topic}",
+            self.right_prefix.as_deref().unwrap_or_default()
+        )
+    }
+
+    async fn compare(&self) -> Result<Report, Failure> {
+        let connect = |to, config: &Option<_>| Connect::to(to, config.as_ref(), self.timeout);
+        let sides = &mut Sides {
+            left: Remote::open(&connect(&self.left, &self.left_config)).await?,
+            right: Remote::open(&connect(&self.right, &self.right_config)).await?,
+        };
+        let title = format!("fencepost verify {} {}", self.left, self.right);
+        let mut report = Report::new(title, ["different", "inconclusive", "note", "equal"]);
+        let topics = self.selection.required(&mut sides.left).await?;
+        if sides.left.cluster.id == sides.right.cluster.id && self.right_prefix.is_none() {
+            report.add(
+                Level::Note,
+                "cluster",
+                "id",
+                "both sides have the same cluster id",
+            );
+        }
+        // Before the bounds, so that every offset lies within what is compared.
+        let mut groups = Resumption::read(self, sides, &topics).await?;
+        let mut pairs = topics::compare(self, sides, &topics, &mut report).await?;
+        groups.watch(&mut pairs);
+        let deadline = sides.left.client.monotonic() + self.settle;
+        let mut all: Vec<&mut Pair> = pairs.iter_mut().collect();
+        partition::measure(sides, &mut all).await;
+        while self.pairing == Match::Offset
+            && sides.left.client.monotonic() < deadline
+            && !(all.iter().all(|pair| pair.has_settled()) && groups.have_settled())
+        {
+            sides.left.client.pause(POLL).await;
+            partition::measure(sides, &mut all).await;
+            groups.refresh(self, sides, &topics).await?;
+        }
+        self.compare_all(sides, &mut all).await;
+        // A copy with other offsets shows only now whether it is behind. A read that retention
+        // overtook gets a second chance too.
+        all.retain(|pair| pair.may_improve(self.pairing));
+        if !all.is_empty() {
+            let client = &sides.left.client;
+            client
+                .pause(deadline.saturating_sub(client.monotonic()))
+                .await;
+            let before: Vec<_> = all.iter().map(|pair| pair.bounds.clone()).collect();
+            partition::measure(sides, &mut all).await;
+            let mut before = before.into_iter();
+            all.retain(|pair| before.next().as_ref() != Some(&pair.bounds));
+            self.compare_all(sides, &mut all).await;
+        }
+        add_partitions(&pairs, &mut report);
+        groups.refresh(self, sides, &topics).await?;
+        let plan = groups
+            .compare(self, sides, (&topics, &pairs), &mut report)
+            .await?;
+        if let Some(path) = &self.offsets_out {
+            write_file(path, &plan)?;
+        }
+        Ok(report)
+    }
+
+    async fn compare_all(&self, sides: &Sides, pairs: &mut [&mut Pair]) {
+        let queue = RefCell::new(pairs.iter_mut());
+        let next = || queue.borrow_mut().next();
+        let work = async |_| {
+            let mut sides = Sides {
+                left: sides.left.fork(),
+                right: sides.right.fork(),
+            };
+            while let Some(pair) = next() {
+                Box::pin(pair.compare(self, &mut sides)).await;
+            }
+        };
+        join_all((0..WORKERS).map(work)).await;
+    }
+}
+
+/// One finding for the equal partitions of each topic, and one for each other partition.
+fn add_partitions(pairs: &[Pair], report: &mut Report) {
+    let is_moving = pairs.iter().any(Pair::has_right_moved);
+    let mut equal: BTreeMap<&str, (u32, u64)> = BTreeMap::new();
+    for pair in pairs {
+        let subject = format!("partition {}-{}", pair.left.0, pair.left.1);
+        if let Some(note) = &pair.note {
+            report.add(Level::Note, &subject, "bounds", note);
+        }
+        let (level, detail) = match &pair.outcome {
+            Outcome::Equal(records) => {
+                let sum = equal.entry(&pair.left.0).or_default();
+                *sum = (sum.0 + 1, sum.1 + records);
+                continue;
+            }
+            Outcome::Behind(why) if is_moving => (
+                Level::Unknown,
+                format!("{why}; RIGHT is still being written to"),
+            ),
+            Outcome::Different(why) | Outcome::Behind(why) => (Level::Fail, why.clone()),
+            Outcome::Open(why) | Outcome::Unreadable(why) => (Level::Unknown, why.clone()),
+        };
+        report.add(level, subject, "records", detail);
+    }
+    for (topic, (partitions, records)) in equal {
+        let (records, partitions) = (
+            counted(records, "committed record"),
+            counted(partitions, "partition"),
+        );
+        report.add(
+            Level::Pass,
+            format!("topic {topic}"),
+            "records",
+            format!("{records} in {partitions}"),
+        );
+    }
+}

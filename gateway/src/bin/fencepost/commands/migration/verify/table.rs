@@ -1,0 +1,77 @@
+//! A table by 128-bit hash with bounded memory. When it is full, it narrows its range of hashes,
+//! and the caller reads its input again for the rest.
+
+use std::collections::BTreeMap;
+
+#[derive(Debug)]
+pub(super) struct Table<V> {
+    entries: BTreeMap<u128, V>,
+    /// The hashes of this pass, both inclusive.
+    low: u128,
+    high: u128,
+    entries_max: usize,
+}
+
+impl<V: Default> Table<V> {
+    pub(super) fn new(bytes: usize) -> Self {
+        Self {
+            entries: BTreeMap::new(),
+            low: 0,
+            high: u128::MAX,
+            // The nodes of a B-tree are at least half full.
+            entries_max: (bytes / (2 * size_of::<(u128, V)>())).max(2),
+        }
+    }
+
+    /// `None` if the hash belongs to another pass.
+    pub(super) fn entry(&mut self, hash: u128) -> Option<&mut V> {
+        if self.entries.len() >= self.entries_max {
+            let cut = *self.entries.keys().nth(self.entries_max * 3 / 4)?;
+            self.entries.split_off(&cut);
+            self.high = cut - 1;
+        }
+        let is_in_pass = (self.low..=self.high).contains(&hash);
+        is_in_pass.then(|| self.entries.entry(hash).or_default())
+    }
+
+    /// The values of this pass.
+    pub(super) fn take(&mut self) -> impl Iterator<Item = V> + use<V> {
+        std::mem::take(&mut self.entries).into_values()
+    }
+
+    /// Starts the next pass, if one is needed.
+    pub(super) fn advance(&mut self) -> bool {
+        let Some(low) = self.high.checked_add(1) else {
+            return false;
+        };
+        (self.low, self.high) = (low, u128::MAX);
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::cursor::hash;
+
+    #[test]
+    fn a_small_table_counts_every_key_once_over_its_passes() {
+        let (mut table, mut counts, mut passes) = (Table::<u64>::new(4_096), Vec::new(), 1);
+        loop {
+            for number in 0..3_000_u32 {
+                if let Some(count) = table.entry(hash([Some(&(number % 1_000).to_le_bytes()[..])]))
+                {
+                    *count += 1;
+                }
+                assert!(table.entries.len() <= 64);
+            }
+            counts.extend(table.take());
+            if !table.advance() {
+                break;
+            }
+            passes += 1;
+        }
+        assert_eq!(counts, [3; 1_000]);
+        assert!(passes > 10);
+    }
+}

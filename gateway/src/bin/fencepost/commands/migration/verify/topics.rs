@@ -1,0 +1,118 @@
+//! Compares what describes a topic: its partition count and its configs.
+
+use std::collections::BTreeSet;
+
+use gateway::import;
+use kafka_protocol::error::ResponseError;
+
+use super::partition::Pair;
+use super::{Match, Sides, Verify};
+use crate::client::configs::{self, Described, Source};
+use crate::commands::migration::report::{Level, Report};
+use crate::output::{Failure, check};
+
+/// The configs that decide which records exist, and what they hold.
+const ESSENTIAL: [&str; 4] = [
+    "cleanup.policy",
+    "retention.ms",
+    "retention.bytes",
+    TIME_TYPE,
+];
+const TIME_TYPE: &str = "message.timestamp.type";
+
+/// Reports on each topic, and returns the partitions that both sides have.
+pub(super) async fn compare(
+    verify: &Verify,
+    sides: &mut Sides,
+    topics: &[String],
+    report: &mut Report,
+) -> Result<Vec<Pair>, Failure> {
+    let renamed: Vec<String> = topics.iter().map(|topic| verify.on_right(topic)).collect();
+    let left = sides
+        .left
+        .persist(async |it| configs::of_each(it, topics).await)
+        .await?;
+    let right = sides
+        .right
+        .persist(async |it| configs::of_each(it, &renamed).await)
+        .await?;
+    let mut pairs = Vec::new();
+    for (topic, copy) in topics.iter().zip(&renamed) {
+        let subject = &format!("topic {topic}");
+        let Some(there) = sides.right.cluster.topics.get(copy) else {
+            // Metadata hides a topic from a client that may not describe it.
+            match &right[copy] {
+                Err(why) if why.is(ResponseError::TopicAuthorizationFailed) => {
+                    report.add(Level::Unknown, subject, "exists", format!("RIGHT: {why}"));
+                }
+                _ => report.add(
+                    Level::Fail,
+                    subject,
+                    "exists",
+                    format!("RIGHT has no topic {copy}"),
+                ),
+            }
+            continue;
+        };
+        let here = sides
+            .left
+            .cluster
+            .topics
+            .get(topic)
+            .map_or(0, |named| named.code);
+        let known = check(here, || "LEFT".to_owned()).and(check(there.code, || "RIGHT".to_owned()));
+        if let Err(why) = known {
+            report.add(Level::Unknown, subject, "exists", why.to_string());
+            continue;
+        }
+        let counts = (
+            sides.left.cluster.of(topic).count(),
+            sides.right.cluster.of(copy).count(),
+        );
+        if counts.0 != counts.1 {
+            let detail = format!("LEFT has {} partitions, RIGHT has {}", counts.0, counts.1);
+            report.add(Level::Fail, subject, "partitions", detail);
+        }
+        let both = [&left[topic], &right[copy]];
+        match both {
+            [Ok(left), Ok(right)] => compare_configs([left, right], subject, report),
+            [Err(why), _] | [_, Err(why)] => {
+                report.add(Level::Unknown, subject, "configs", why.to_string());
+            }
+        }
+        let either = |is: fn(&Described) -> bool| both.into_iter().flatten().any(is);
+        let appends_time = either(|it| configs::value(it, TIME_TYPE) == Some("LogAppendTime"));
+        for (place, _) in sides.left.cluster.of(topic).take(counts.1) {
+            let mut pair = Pair::new(place.clone(), (copy.clone(), place.1));
+            pair.is_compacted = either(configs::is_compacted);
+            pair.ignores_time = appends_time && verify.pairing == Match::Content;
+            pairs.push(pair);
+        }
+    }
+    Ok(pairs)
+}
+
+fn compare_configs(both: [&Described; 2], subject: &str, report: &mut Report) {
+    let set = both
+        .into_iter()
+        .flatten()
+        .filter(|(_, config)| config.source == Source::Topic);
+    let keys: BTreeSet<&str> = set.map(|(key, _)| key.as_str()).chain(ESSENTIAL).collect();
+    for key in keys
+        .into_iter()
+        .filter(|key| !import::CONFIGS.contains(key))
+    {
+        let values = both.map(|configs| configs::value(configs, key).unwrap_or("absent"));
+        // The order of a list does not matter.
+        let [one, two] = values.map(|it| it.split(',').map(str::trim).collect::<BTreeSet<_>>());
+        if one != two {
+            let level = if ESSENTIAL.contains(&key) {
+                Level::Fail
+            } else {
+                Level::Note
+            };
+            let detail = format!("{key} is {} on LEFT and {} on RIGHT", values[0], values[1]);
+            report.add(level, subject, "configs", detail);
+        }
+    }
+}
