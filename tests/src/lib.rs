@@ -7,6 +7,6 @@ pub mod lone;
 pub mod sim;
 
 pub use blackbox::{
-    cluster, differential, flights, gatewayproc, groups, loadgen, oracle, pipes, process, raw,
-    suites, tell, txn_tools, wallclock,
+    cluster, differential, flights, gatewayproc, groups, loadgen, migration, oracle, pipes,
+    process, raw, suites, tell, txn_tools, wallclock,
 };

@@ -13,6 +13,7 @@ pub mod groups;
 pub mod http;
 pub mod loadgen;
 pub mod manual;
+pub mod migration;
 pub mod oracle;
 pub mod pipes;
 pub mod process;

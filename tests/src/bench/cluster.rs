@@ -4,7 +4,6 @@
 
 #![allow(clippy::cast_precision_loss, reason = "reported to three digits")]
 
-use std::fmt::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -12,8 +11,9 @@ use anyhow::{Result, anyhow};
 
 use super::driver::{Driver, Library, Outcome, Place, Shape};
 use super::rows::MIB_BYTES;
+use super::table::Table;
 use super::warm_up::warm_up;
-use super::{Args, hint_filter, machine, progress, transactions};
+use super::{Args, hint_filter, transactions};
 use crate::cluster::Cluster;
 use crate::flights::wall::pause;
 use crate::gatewayproc::{self, Gateway, GatewayOptions};
@@ -128,25 +128,6 @@ impl Load {
     }
 }
 
-#[derive(Default)]
-struct Table(String);
-
-impl Table {
-    /// Adds the median and the range of some runs.
-    fn add(&mut self, what: &str, mut values: Vec<f64>) -> Result<()> {
-        values.sort_by(f64::total_cmp);
-        let [low, median, high] = [0, values.len() / 2, values.len() - 1].map(|n| values[n]);
-        let row = format!("| {what} | {median:.1} [{low:.1} to {high:.1}] |");
-        progress(&row);
-        Ok(writeln!(self.0, "{row}")?)
-    }
-
-    fn measure(&mut self, what: &str, runs: usize, run: impl FnMut() -> Result<f64>) -> Result<()> {
-        let values = std::iter::repeat_with(run).take(runs);
-        self.add(what, values.collect::<Result<_>>()?)
-    }
-}
-
 pub(super) fn measure(args: &Args, sizes: &[u32]) -> Result<String> {
     let dir = args
         .dir
@@ -194,11 +175,7 @@ pub(super) fn measure(args: &Args, sizes: &[u32]) -> Result<String> {
     }
     drop((three, cluster));
     without_hints(dir, &options, &mut table)?;
-    let machine = machine::describe(dir)?;
-    Ok(format!(
-        "{machine}\n| Measure | Median [range] |\n|---|---|\n{}",
-        table.0
-    ))
+    table.finish(dir)
 }
 
 fn idle(cluster: &mut Cluster, table: &mut Table) -> Result<()> {

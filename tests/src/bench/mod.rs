@@ -16,6 +16,7 @@ mod groups;
 mod hint_filter;
 mod ids;
 mod machine;
+mod migration;
 mod nullserver;
 mod partitions;
 mod rdkafka;
@@ -25,6 +26,7 @@ mod stall;
 mod start;
 mod subject;
 mod summary;
+mod table;
 mod transactions;
 mod warm_up;
 
@@ -98,6 +100,15 @@ pub enum Tool {
         #[arg(long, value_delimiter = ',', default_values_t = [1, 10])]
         gib: Vec<u32>,
     },
+    /// Measures `mirror` beside `MirrorMaker` 2, and `verify` beside plain fetching.
+    Migration {
+        /// Data in the source topic, in MiB.
+        #[arg(long, default_value_t = 1024)]
+        mib: u32,
+        /// Its partitions.
+        #[arg(long, default_value_t = 16)]
+        partitions: i32,
+    },
     /// The load generator.
     Loadgen(Box<loadgen::Args>),
     /// A server that acknowledges at once and keeps nothing: what the client alone can do.
@@ -112,6 +123,7 @@ pub enum Tool {
 pub fn main(args: Args) -> Result<String> {
     match args.tool {
         Some(Tool::Cluster { ref gib }) => cluster::measure(&args, gib),
+        Some(Tool::Migration { mib, partitions }) => migration::measure(&args, mib, partitions),
         Some(Tool::Loadgen(load)) => Ok(serde_json::to_string(&loadgen::run(&load)?)?),
         Some(Tool::NullServer { partitions }) => nullserver::serve(partitions),
         None => benchmark(&args),

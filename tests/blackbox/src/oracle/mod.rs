@@ -31,6 +31,7 @@ const STARTUP: Duration = Duration::from_mins(3);
 #[derive(Debug, Clone)]
 pub struct OracleOptions {
     /// Lines of server.properties behind ours; of a key given twice the last one counts.
+    /// `{listeners}` in a value stands for our listeners.
     pub properties: Vec<(String, String)>,
     /// Most heap, in MiB.
     pub heap_mib: u32,
@@ -161,7 +162,7 @@ fn server_properties(
         options
             .properties
             .iter()
-            .map(|(key, value)| format!("{key}={value}")),
+            .map(|(key, value)| format!("{key}={}", value.replace("{listeners}", &listeners))),
     );
     lines.join("\n") + "\n"
 }

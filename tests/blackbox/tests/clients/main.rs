@@ -6,6 +6,7 @@ mod flights;
 mod frameworks;
 mod group_clients;
 mod groups;
+mod migration;
 mod pipes;
 mod quickstart;
 mod suites;

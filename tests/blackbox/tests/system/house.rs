@@ -21,7 +21,8 @@ fn compose_service(name: &str) -> serde_json::Value {
     let text = fs::read_to_string(repository().join("docker-compose.yml")).unwrap();
     let mut file: serde_json::Value = serde_saphyr::from_str(&text).unwrap();
     let services = file["services"].as_object_mut().unwrap();
-    assert_eq!(services.len(), 4, "each has a command line to be run");
+    let ours = services.values().filter(|it| it["image"].is_null());
+    assert_eq!(ours.count(), 4, "each has a command line to be run");
     services.remove(name).unwrap()
 }
 

@@ -9,6 +9,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use blackbox::gatewayproc::{Gateway, GatewayOptions};
+use blackbox::migration::{expect, expect_text};
 use blackbox::raw::batch::Record;
 use blackbox::raw::{RawClient, ops};
 
@@ -628,4 +629,34 @@ async fn deleting_or_compacting_one_of_two_topics_that_share_all_files_makes_roo
             }
         }
     }
+}
+
+#[test]
+#[ignore = "stage full-disks: needs root"]
+fn a_mirror_stops_on_a_full_disk_and_resumes() {
+    let dir = tempfile::tempdir().unwrap();
+    let disk = SmallDisk::mount(&dir.path().join("disk"), 96);
+    let (source, target) = (
+        start(&dir.path().join("source")),
+        start(&disk.0.join("data")),
+    );
+    let (from, to) = (source.address(), target.address());
+    let mirror = format!("mirror --from {from} --to {to}");
+    source.command("produce t", "first\n").unwrap();
+    expect(0, &mirror);
+    let input = format!("{}\n", "x".repeat(999)).repeat(20_000);
+    source.command("produce t --txn a", &input).unwrap();
+    disk.fill();
+    expect_text(
+        1,
+        &format!("{mirror} --timeout 2000"),
+        &["t-0", "no space left"],
+    );
+    disk.free();
+    expect(0, &mirror);
+    expect_text(
+        0,
+        &format!("verify {from} {to}"),
+        &["20001 committed records"],
+    );
 }

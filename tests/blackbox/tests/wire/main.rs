@@ -32,6 +32,7 @@ mod kill;
 mod kit;
 mod log_dirs;
 mod malformed;
+mod migration;
 mod names;
 mod offsets;
 mod order;

@@ -96,6 +96,16 @@ fn mirror_maker_copies_through_six_outages() -> anyhow::Result<()> {
         }
     }
     ensure!(mirror.ended()?.is_none(), "{}", mirror.tail());
+    // The copy is at least once, so `verify` may find duplicates, but nothing missing.
+    let (from, to) = (source.address(), target.address());
+    let verify = format!("verify {from} {to} --topics m-.* --match content --settle 0");
+    let report = String::from_utf8(blackbox::migration::command(&verify).output()?.stdout)?;
+    let is_complete =
+        |line: &&str| line.starts_with("equal") || line.contains("0 missing, 0 extra");
+    ensure!(
+        report.lines().filter(is_complete).count() == TOPICS.len(),
+        "{report}"
+    );
     source.check_log()?;
     target.check_log()
 }

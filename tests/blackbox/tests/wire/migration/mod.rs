@@ -1,0 +1,114 @@
+//! `assess`, `mirror`, `verify` and `fault` between Fencepost brokers. These tests run on Fencepost
+//! only; `clients/migration` has those with Apache Kafka.
+
+mod faults;
+mod mirror;
+mod verify;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use blackbox::gatewayproc::{Gateway, GatewayOptions};
+use blackbox::migration::{Log, expect, expect_text};
+use blackbox::raw::{RawClient, group};
+use blackbox::wallclock::poll_until;
+use tempfile::TempDir;
+
+struct Node {
+    gateway: Gateway,
+    address: String,
+    dir: TempDir,
+}
+
+impl Node {
+    fn start() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let settings = [
+            "enable.faults=true",
+            "journal.reserved.bytes=0",
+            "group.initial.rebalance.delay.ms=0",
+        ];
+        let options = GatewayOptions {
+            overrides: settings.map(str::to_owned).into(),
+            ..GatewayOptions::default()
+        };
+        let gateway = Gateway::start(&dir.path().join("data"), &options).unwrap();
+        Self {
+            address: gateway.address(),
+            gateway,
+            dir,
+        }
+    }
+
+    fn data(&self) -> PathBuf {
+        self.dir.path().join("data")
+    }
+
+    fn run(&self, arguments: &str, input: &str) -> String {
+        self.gateway.command(arguments, input).unwrap()
+    }
+
+    /// Offset and value of each record.
+    fn read(&self, topic: &str, isolation: &str) -> String {
+        self.run(
+            &format!("consume {topic} -o beginning -e -f %o:%s, --isolation {isolation}"),
+            "",
+        )
+    }
+
+    async fn connect(&self) -> RawClient {
+        RawClient::connect(&self.address).await.unwrap()
+    }
+
+    async fn commit(&self, name: &str, topic: &str, offset: i64) {
+        let client = &mut self.connect().await;
+        group::commit(client, name, ("", -1), topic, &[(0, offset)])
+            .await
+            .unwrap();
+    }
+
+    async fn committed(&self, name: &str, topic: &str) -> i64 {
+        group::committed(&mut self.connect().await, name, topic, 1)
+            .await
+            .unwrap()[0]
+    }
+}
+
+/// A source and a target, with the start of a `mirror` and a `verify` command for them.
+fn two() -> (Node, Node, String, String) {
+    let (source, target) = (Node::start(), Node::start());
+    let (from, to) = (&source.address, &target.address);
+    let (mirror, verify) = (
+        format!("mirror --from {from} --to {to}"),
+        format!("verify {from} {to} --settle 0"),
+    );
+    (source, target, mirror, verify)
+}
+
+fn eventually(what: &str, condition: impl FnMut() -> bool) {
+    assert!(
+        poll_until(Duration::from_mins(1), Duration::from_millis(50), condition),
+        "{what}"
+    );
+}
+
+#[tokio::test]
+async fn assess_gives_a_reason_for_each_finding_and_writes_nothing() {
+    let source = Node::start();
+    let log = Log::default().records("a=1").txn(7, "b=2");
+    log.create(&source.address, "t", "-c flush.ms=5").await;
+    source.commit("g", "t", 1).await;
+    let assess = format!("assess {}", source.address);
+    let parts = [
+        "flush.ms=5 is stored but has no effect",
+        "partition 0 has an open transaction from offset 1",
+        "the classic protocol is supported",
+        "there are no ACLs",
+        "Result: works",
+    ];
+    expect_text(0, &assess, &parts);
+    expect_text(2, &format!("{assess} --topics t,other"), &["matches other"]);
+    assert!(!source.run("topic list", "").contains("other"));
+    let closed = blackbox::process::free_port().unwrap();
+    expect(3, &format!("assess 127.0.0.1:{}", closed.number()));
+}

@@ -1,0 +1,339 @@
+use blackbox::migration::{Log, expect, expect_text, spawn, spec};
+use blackbox::raw::batch::{BatchSpec, Codec};
+use serde_json::Value;
+
+use super::two;
+
+fn transaction(records: &str, commit: bool) -> Log {
+    Log::default()
+        .records("a=1")
+        .txn(7, records)
+        .marker(7, commit)
+}
+
+#[tokio::test]
+async fn every_kind_of_difference_is_named() {
+    let (left, right, _, verify) = two();
+    let later = BatchSpec {
+        timestamp_ms: 5,
+        ..spec("a=1")
+    };
+    let packed = Codec::Zstd.compress(&spec("a=1").build()).unwrap();
+    let tail = |log: Log| log.txn(9, "b=2").txn(9, "c=3").marker(9, true);
+    for (topic, copy, found) in [
+        (
+            "key",
+            transaction("b=2 x=3", true),
+            "offset 2: the key differs",
+        ),
+        (
+            "value",
+            transaction("b=2 c=4", true),
+            "offset 2: the value differs",
+        ),
+        (
+            "null",
+            transaction("b=2 c", true),
+            "offset 2: the value differs",
+        ),
+        (
+            "time",
+            tail(Log::default().batch(&later.build())),
+            "offset 0: the timestamp is",
+        ),
+        (
+            "outcome",
+            transaction("b=2 c=3", false),
+            "committed on LEFT and aborted on RIGHT",
+        ),
+        (
+            "hole",
+            tail(Log::default().gap(1)),
+            "offset 0 of LEFT is missing on RIGHT",
+        ),
+        (
+            "short",
+            Log::default().records("a=1"),
+            "offset 1 is missing on RIGHT",
+        ),
+        (
+            "long",
+            transaction("b=2 c=3", true).records("d=4"),
+            "RIGHT has extra offsets",
+        ),
+        ("same", tail(Log::default().batch(&packed)), ""),
+    ] {
+        transaction("b=2 c=3", true)
+            .create(&left.address, topic, "")
+            .await;
+        copy.create(&right.address, topic, "").await;
+        let (code, found) = if found.is_empty() {
+            (0, "3 committed records")
+        } else {
+            (1, found)
+        };
+        expect_text(code, &format!("{verify} --topics {topic}"), &[found]);
+    }
+    assert!(!expect(1, &format!("{verify} --topics value")).contains("\"4\""));
+    expect_text(
+        1,
+        &format!("{verify} --topics value --show-records"),
+        &["key \"c\", value \"4\""],
+    );
+
+    left.run("produce header -H h=1", "v\n");
+    right.run("produce header -H h=2", "v\n");
+    expect_text(
+        1,
+        &format!("{verify} --topics header"),
+        &["the headers differ"],
+    );
+    left.run("topic create absent", "");
+    expect_text(
+        1,
+        &format!("{verify} --topics absent"),
+        &["RIGHT has no topic absent"],
+    );
+    left.run("topic create shape -p 2 -c retention.ms=5000", "");
+    right.run("topic create shape -p 1", "");
+    expect_text(
+        1,
+        &format!("{verify} --topics shape"),
+        &["2 partitions", "retention.ms is 5000"],
+    );
+    assert!(!right.run("topic list", "").contains("absent"));
+    expect(2, &format!("{verify} --topics nothing.*"));
+}
+
+#[tokio::test]
+async fn groups_must_resume_at_the_same_record() {
+    let (left, right, _, verify) = two();
+    for node in [&left, &right] {
+        transaction("b=2 c=3", true)
+            .records("d=4")
+            .create(&node.address, "t", "")
+            .await;
+    }
+    left.commit("<g>", "t", 3).await;
+    expect_text(1, &verify, &["offset 3 on LEFT, but none on RIGHT"]);
+    // Only a marker lies between 3 and 4.
+    for (offset, code, found) in [
+        (4, 0, "the same record"),
+        (1, 1, "replay 2 records"),
+        (5, 1, "skip 1 record"),
+    ] {
+        right.commit("<g>", "t", offset).await;
+        expect_text(code, &verify, &[found]);
+    }
+    let file = left.dir.path().join("report");
+    let report = |format| {
+        expect_text(
+            1,
+            &format!("{verify} --format {format} --output {}", file.display()),
+            &["Result: different"],
+        );
+        std::fs::read_to_string(&file).unwrap()
+    };
+    let json: Value = serde_json::from_str(&report("json")).unwrap();
+    assert_eq!(
+        (&json["result"], &json["findings"][0]["subject"]),
+        (&"different".into(), &"group <g>".into())
+    );
+    assert!(report("junit").contains("classname=\"group &lt;g&gt;\" name=\"offsets\"><failure"));
+    assert!(report("html").contains("<td>different</td><td>group &lt;g&gt;</td>"));
+}
+
+#[tokio::test]
+async fn what_cannot_be_read_is_never_equal() {
+    let (left, mut right, _, verify) = two();
+    for node in [&left, &right] {
+        Log::default()
+            .records("a=1")
+            .txn(7, "b=2")
+            .create(&node.address, "open", "")
+            .await;
+        Log::default()
+            .records("a=1")
+            .create(&node.address, "t", "")
+            .await;
+    }
+    expect_text(4, &verify, &["a transaction is open on LEFT from offset 1"]);
+    let admin = right.gateway.admin_address();
+    expect(
+        0,
+        &format!("fault add error --api Fetch --code TOPIC_AUTHORIZATION_FAILED --admin {admin}"),
+    );
+    expect_text(
+        4,
+        &format!("{verify} --topics t"),
+        &["TOPIC_AUTHORIZATION_FAILED"],
+    );
+    // A difference outranks what is unknown.
+    left.run("topic create absent", "");
+    expect(1, &verify);
+    right.gateway.stop().unwrap();
+    expect(3, &verify);
+}
+
+#[tokio::test]
+async fn a_copy_with_other_offsets_is_compared_by_content() {
+    let (left, right, _, verify) = two();
+    let verify = format!("{verify} --match content --right-prefix src.");
+    let original = transaction("x=0", false).txn(7, "b=2 c=3").marker(7, true);
+    for (topic, copy) in [
+        ("good", "a=1 b=2 c=3"),
+        ("twice", "a=1 b=2 a=1 b=2 c=3 z=9"),
+        ("short", "a=1"),
+        ("order", "a=1 c=3 b=2"),
+    ] {
+        original.create(&left.address, topic, "").await;
+        Log::default()
+            .records(copy)
+            .create(&right.address, &format!("src.{topic}"), "")
+            .await;
+    }
+    expect_text(
+        1,
+        &format!("{verify} --topics twice"),
+        &["0 missing, 1 extra, 2 duplicated"],
+    );
+    expect_text(
+        1,
+        &format!("{verify} --topics short"),
+        &["2 missing, 0 extra, 0 duplicated"],
+    );
+    expect_text(
+        1,
+        &format!("{verify} --topics order"),
+        &["in another order"],
+    );
+
+    left.commit("g", "good", 4).await;
+    let plan = left.dir.path().join("plan.csv");
+    expect(
+        1,
+        &format!("{verify} --topics good --offsets-out {}", plan.display()),
+    );
+    assert_eq!(std::fs::read_to_string(&plan).unwrap(), "g,src.good,0,2\n");
+    right.run(
+        &format!(
+            "group reset-offsets g --from-file {} --execute",
+            plan.display()
+        ),
+        "",
+    );
+    expect(0, &format!("{verify} --topics good"));
+    original
+        .rest()
+        .import(&left.address, "good", 4)
+        .await
+        .unwrap();
+    expect_text(
+        0,
+        &format!("{verify} --topics good"),
+        &["2 records before LEFT's first"],
+    );
+}
+
+#[tokio::test]
+async fn compacted_topics_are_compared_by_the_last_value_of_each_key() {
+    let (left, right, _, verify) = two();
+    let whole = Log::default().records("a=1 b=1 c=1 a=2 b c=2");
+    let cleaned = Log::default().gap(3).records("a=2").gap(1);
+    for (topic, copy) in [
+        ("same", cleaned.clone().records("c=2")),
+        ("other", cleaned.gap(1)),
+    ] {
+        whole
+            .create(&left.address, topic, "-c cleanup.policy=compact")
+            .await;
+        copy.create(&right.address, topic, "-c cleanup.policy=compact")
+            .await;
+    }
+    for pairing in ["offset", "content"] {
+        let verify = format!("{verify} --match {pairing}");
+        expect_text(
+            0,
+            &format!("{verify} --topics same"),
+            &["2 committed records"],
+        );
+        expect_text(
+            1,
+            &format!("{verify} --topics other"),
+            &["differs for 1 key", "offset 5"],
+        );
+    }
+}
+
+#[test]
+fn live_traffic_is_equal_once_the_copy_has_caught_up() {
+    let (left, right, mirror, _) = two();
+    left.run("topic create t -p 2", "");
+    left.run("topic create keys -c cleanup.policy=compact", "");
+    expect(0, &mirror);
+    let verify = format!("verify {} {} --settle 1m", left.address, right.address);
+    let _follower = spawn(&format!("{mirror} --follow"));
+    std::thread::scope(|scope| {
+        let checks = scope.spawn(|| {
+            for _ in 0..3 {
+                expect(0, &verify);
+            }
+        });
+        while !checks.is_finished() {
+            left.run("produce t --txn a", "1\n2\n3\n");
+            left.run("produce keys -K :", "a:1\nb:2\n");
+        }
+    });
+}
+
+#[tokio::test]
+async fn a_busy_compacted_topic_is_not_equal_for_want_of_keys() {
+    let (left, right, _, verify) = two();
+    let first = Log::default().records("a=old a=good");
+    first
+        .create(&left.address, "t", "-c cleanup.policy=compact")
+        .await;
+    let copy = Log::default().gap(1).records("a=wrong");
+    copy.create(&right.address, "t", "-c cleanup.policy=compact")
+        .await;
+    // RIGHT is read only after LEFT has rewritten its only key.
+    let admin = right.gateway.admin_address();
+    let fired = |id: usize| {
+        expect(0, &format!("fault list --admin {admin} --format jsonl"))
+            .matches("\"fired\":1")
+            .count()
+            == id
+    };
+    let mut log = first;
+    for (id, pairing, code, found) in [
+        (1, "offset", 1, "offset 1: the value differs"),
+        (2, "content", 4, "none was compared"),
+    ] {
+        expect(
+            0,
+            &format!("fault add delay --ms 3000 --api Fetch --nth 1 --admin {admin}"),
+        );
+        let command = format!("{verify} --match {pairing}");
+        let check = std::thread::spawn(move || expect_text(code, &command, &[found]));
+        super::eventually("the comparison has begun", || fired(id));
+        log = log.rest().records("a=new");
+        log.import(&left.address, "t", 0).await.unwrap();
+        check.join().unwrap();
+    }
+}
+
+#[tokio::test]
+async fn what_left_has_deleted_is_no_difference() {
+    let (left, right, _, verify) = two();
+    let log = Log::default().records("z=1 k=1");
+    for node in [&left, &right] {
+        log.create(&node.address, "t", "-c cleanup.policy=compact,delete")
+            .await;
+    }
+    log.rest().import(&left.address, "t", 1).await.unwrap();
+    left.commit("g", "t", 0).await;
+    right.commit("g", "t", 1).await;
+    for pairing in ["offset", "content"] {
+        expect(0, &format!("{verify} --match {pairing}"));
+    }
+}

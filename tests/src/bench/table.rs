@@ -1,0 +1,41 @@
+//! A Markdown table of medians and ranges.
+
+use std::fmt::Write as _;
+use std::path::Path;
+
+use anyhow::Result;
+
+use super::{machine, progress};
+
+#[derive(Default)]
+pub(super) struct Table(String);
+
+impl Table {
+    /// Adds the median and the range of some runs.
+    pub(super) fn add(&mut self, what: &str, mut values: Vec<f64>) -> Result<()> {
+        values.sort_by(f64::total_cmp);
+        let [low, median, high] = [0, values.len() / 2, values.len() - 1].map(|n| values[n]);
+        let row = format!("| {what} | {median:.1} [{low:.1} to {high:.1}] |");
+        progress(&row);
+        Ok(writeln!(self.0, "{row}")?)
+    }
+
+    pub(super) fn measure(
+        &mut self,
+        what: &str,
+        runs: usize,
+        run: impl FnMut() -> Result<f64>,
+    ) -> Result<()> {
+        let values = std::iter::repeat_with(run).take(runs);
+        self.add(what, values.collect::<Result<_>>()?)
+    }
+
+    /// The table, after a description of the machine that has `dir`.
+    pub(super) fn finish(self, dir: &Path) -> Result<String> {
+        let machine = machine::describe(dir)?;
+        Ok(format!(
+            "{machine}\n| Measure | Median [range] |\n|---|---|\n{}",
+            self.0
+        ))
+    }
+}
