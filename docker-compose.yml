@@ -63,6 +63,25 @@ services:
       - "9095:9092"
       - "127.0.0.1:9647:9644"
 
+  # A source to migrate from: see docs/migration.md.
+  kafka:
+    image: apache/kafka:4.3.1
+    profiles: [migration]
+    environment:
+      KAFKA_NODE_ID: "1"
+      KAFKA_PROCESS_ROLES: broker,controller
+      KAFKA_CONTROLLER_QUORUM_VOTERS: 1@localhost:19093
+      KAFKA_CONTROLLER_LISTENER_NAMES: CONTROLLER
+      KAFKA_INTER_BROKER_LISTENER_NAME: INSIDE
+      KAFKA_LISTENERS: HOST://0.0.0.0:9096,INSIDE://0.0.0.0:19092,CONTROLLER://localhost:19093
+      KAFKA_ADVERTISED_LISTENERS: HOST://localhost:9096,INSIDE://kafka:19092
+      KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: HOST:PLAINTEXT,INSIDE:PLAINTEXT,CONTROLLER:PLAINTEXT
+      KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR: "1"
+      KAFKA_TRANSACTION_STATE_LOG_REPLICATION_FACTOR: "1"
+      KAFKA_TRANSACTION_STATE_LOG_MIN_ISR: "1"
+    ports:
+      - "127.0.0.1:9096:9096"
+
 volumes:
   data: {}
   shared: {}
