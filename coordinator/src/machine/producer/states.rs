@@ -185,6 +185,11 @@ impl ProducerStates {
         }
     }
 
+    /// Whether a producer has a batch or marker that is not durable yet.
+    pub fn has_queued(&self, id: ProducerId) -> bool {
+        self.queued.contains_key(&id)
+    }
+
     /// Whether a transactional batch goes on in a transaction that its session has open here, by a
     /// durable or a queued batch.
     pub fn is_in_txn(&self, batch: &BatchMeta) -> bool {

@@ -13,6 +13,7 @@ mod error;
 mod init;
 mod server;
 mod shown;
+mod trace;
 
 #[cfg(test)]
 mod matrix_tests;
@@ -41,6 +42,7 @@ pub use error::TxnError;
 pub use init::{InitProducerId, InitReply, Session, init_producer_id};
 pub use server::{abort, complete, expire, is_expired, is_overdue, time_out};
 pub use shown::{Outline, Shown, merge, outline, producers, shown, undecided};
+pub use trace::{Trace, Traces, Written};
 
 /// How long a request may wait for a transaction that is not finished, ms: clients come back only
 /// after 20 to 100 ms.

@@ -14,6 +14,7 @@ use super::offsets::membership;
 use crate::machine::group::Now;
 use crate::machine::group::classic::{Answer, ClassicGroup, ClassicState, Effects, Fact, Token};
 use crate::machine::group::classic::{JoinReply, SyncReply, Synced};
+use crate::machine::txn::Traces;
 
 /// How long a group waits for members that its file does not list. They send a heartbeat every
 /// third of their session timeout, which is 45 s by Kafka's default.
@@ -47,6 +48,7 @@ pub struct CellState {
     pub(super) counted_bytes: usize,
     /// The same of its offsets.
     pub(super) counted_offsets: usize,
+    pub(super) traces: Traces,
 }
 
 #[derive(Debug)]
@@ -70,6 +72,7 @@ impl GroupCell {
                 abandoned: false,
                 counted_bytes: 0,
                 counted_offsets: 0,
+                traces: Traces::default(),
             }),
         }
     }

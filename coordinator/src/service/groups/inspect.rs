@@ -2,10 +2,13 @@
 
 use std::sync::Arc;
 
+use store_adapter::ids::ProducerId;
+
 use super::offsets::membership;
 use super::{Groups, Offsets};
 use crate::machine::group::offsets::OffsetTable;
 use crate::machine::group::{GroupError, GroupType};
+use crate::machine::txn::Trace;
 
 /// One line of a list of groups.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,6 +50,12 @@ impl Groups {
             });
         }
         Ok(listed)
+    }
+
+    /// When a transaction staged its offsets for a group and ended there, if this broker saw that.
+    pub fn trace(&self, group: &str, pid: i64, txn_seq: u64, is_active: bool) -> Option<Trace> {
+        let cell = self.cell(group)?;
+        cell.lock().traces.get(ProducerId(pid), txn_seq, is_active)
     }
 }
 

@@ -249,7 +249,7 @@ impl Offsets {
     ) -> Result<Result<Pending, StageError>, GroupError> {
         let simple = generation < 0;
         let (view, groups) = (&self.shared.view, &self.shared.groups);
-        let staged = self.on_cell(group, simple, |state, _| {
+        let staged = self.on_cell(group, simple, |state, now| {
             state.offsets.check_read()?;
             if !simple && state.is_missing() {
                 return Err(GroupError::IllegalGeneration);
@@ -271,7 +271,12 @@ impl Offsets {
             groups.check_offsets_room(|| book.staged_growth(txn, &offsets))?;
             let membership = membership(state);
             match state.offsets.book.stage(txn, offsets, &membership) {
-                Ok(change) => Ok(Ok(state.offsets.pending(Ok(change))?)),
+                Ok(change) => {
+                    if state.traces.open(txn.producer_id).is_none() {
+                        state.traces.begin(txn.producer_id, (now.wall_ms, None));
+                    }
+                    Ok(Ok(state.offsets.pending(Ok(change))?))
+                }
                 Err(error) => Ok(Err(error)),
             }
         })?;
@@ -295,7 +300,11 @@ impl Offsets {
             let decided = book.decide(end, now.wall_ms);
             let prepared = match decided {
                 Ok(Decided::EarlierOpen) => return Ok(None),
-                Ok(Decided::With(change)) => Ok(change),
+                Ok(Decided::With(change)) => {
+                    let (pid, txn_seq) = (end.producer_id, Some(end.number.txn_seq));
+                    state.traces.end(pid, txn_seq, (now.wall_ms, None));
+                    Ok(change)
+                }
                 Err(error) => Err(error),
             };
             state.offsets.pending(prepared).map(Some)

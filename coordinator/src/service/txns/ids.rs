@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use store_adapter::ids::ProducerEpoch;
 
-use crate::machine::txn::{Session, TxnEntry};
+use crate::machine::txn::{Session, TxnEntry, TxnState};
 use crate::volume::format::{Extra, FormatError, SlotText, TxnEntryFile, TxnSlotFile};
 
 #[derive(Debug)]
@@ -29,7 +29,9 @@ struct Known {
 struct Cell {
     known: Box<Known>,
     /// Bytes of its field in the file; 0 if it is not there yet.
-    len: usize,
+    len: u32,
+    /// Whether the entry is active. A scan uses this to skip idle ids without reading them.
+    is_active: bool,
 }
 
 /// The field of an entry that is in force and not in the file.
@@ -83,7 +85,7 @@ impl Ids {
 
     /// Bytes of the file that would have what is in force.
     pub(super) fn bytes(&self) -> usize {
-        let len = |id: &Arc<str>| self.cells.get(id).map_or(0, |cell| cell.len);
+        let len = |id: &Arc<str>| self.cells.get(id).map_or(0, Cell::len);
         let before: usize = self.unwritten.keys().map(len).sum();
         let after: usize = self.unwritten.values().map(|it| it.field.len()).sum();
         (self.text.bytes().len() + after).saturating_sub(before)
@@ -95,6 +97,12 @@ impl Ids {
 
     pub(super) fn entries(&self) -> impl Iterator<Item = (&Arc<str>, &TxnEntry)> {
         let cells = self.cells.iter();
+        cells.map(|(id, cell)| (id, &cell.known.entry))
+    }
+
+    /// The ids whose transaction has begun and is not complete.
+    pub(super) fn active(&self) -> impl Iterator<Item = (&Arc<str>, &TxnEntry)> {
+        let cells = self.cells.iter().filter(|(_, cell)| cell.is_active);
         cells.map(|(id, cell)| (id, &cell.known.entry))
     }
 
@@ -126,7 +134,7 @@ impl Ids {
     pub(super) fn field_len(&self, id: &str) -> usize {
         match self.unwritten.get(id) {
             Some(unwritten) => unwritten.field.len(),
-            None => self.cells.get(id).map_or(0, |cell| cell.len),
+            None => self.cells.get(id).map_or(0, Cell::len),
         }
     }
 
@@ -134,7 +142,7 @@ impl Ids {
     pub(super) fn put_unwritten(&mut self, id: &str, entry: TxnEntry, field: Vec<u8>) {
         let it = (Bound::Included(id), Bound::Included(id));
         if let Some((id, cell)) = self.cells.range_mut::<str, _>(it).next() {
-            cell.known.entry = entry;
+            cell.set(entry);
             let taken = false;
             let unwritten = Unwritten { field, taken };
             self.unwritten.insert(id.clone(), unwritten);
@@ -162,8 +170,8 @@ impl Ids {
         for (id, field) in fields {
             let to = Bound::Excluded(&**id);
             let kept = self.cells.range::<str, _>((from, to));
-            edit.keep(kept.map(|(_, cell)| cell.len).sum());
-            edit.skip(self.cells.get(id).map_or(0, |cell| cell.len));
+            edit.keep(kept.map(|(_, cell)| cell.len()).sum());
+            edit.skip(self.cells.get(id).map_or(0, Cell::len));
             edit.add(field);
             lens.push((id.clone(), field.len()));
             from = to;
@@ -192,7 +200,7 @@ impl Ids {
                 continue;
             };
             match self.cells.get_mut(&id) {
-                Some(cell) => cell.known.entry = entry,
+                Some(cell) => cell.set(entry),
                 None => drop(self.cells.insert(id, Cell::new(entry, Extra::new(), 0))),
             }
         }
@@ -200,7 +208,7 @@ impl Ids {
             self.text = writing.text;
             for (id, len) in writing.lens {
                 if let Some(cell) = self.cells.get_mut(&id) {
-                    cell.len = len;
+                    cell.set_len(len);
                 }
             }
         }
@@ -215,6 +223,10 @@ impl Ids {
     }
 }
 
+fn is_active(entry: &TxnEntry) -> bool {
+    entry.state == TxnState::Ongoing || entry.state.prepared().is_some() || !entry.owed.is_empty()
+}
+
 impl Cell {
     fn new(entry: TxnEntry, extra: Extra, len: usize) -> Self {
         let extra = (!extra.is_empty()).then(|| Box::new(extra));
@@ -225,10 +237,27 @@ impl Cell {
             finishing,
             early_commit: None,
         };
-        Self {
+        let mut cell = Self {
+            is_active: is_active(&known.entry),
             known: Box::new(known),
-            len,
-        }
+            len: 0,
+        };
+        cell.set_len(len);
+        cell
+    }
+
+    fn len(&self) -> usize {
+        self.len as usize
+    }
+
+    fn set_len(&mut self, len: usize) {
+        // The limit on the size of a slot file is far lower.
+        self.len = u32::try_from(len).unwrap_or(u32::MAX);
+    }
+
+    fn set(&mut self, entry: TxnEntry) {
+        self.is_active = is_active(&entry);
+        self.known.entry = entry;
     }
 }
 

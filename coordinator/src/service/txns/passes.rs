@@ -378,12 +378,15 @@ impl Txns {
             // Somebody else was here, or the file is being read again.
             return Ok(());
         };
+        let start_ms = same.and_then(|entry| entry.start_ms);
         if let Some(next) = change.next {
             let put = state.put_soft(id, next);
             put.map_err(|error| PortError(error.to_string()))?;
         }
         let number = state.number;
         drop(state);
+        let duration_ms = start_ms.map_or(0, |start| ctx.now_ms.saturating_sub(start).max(0));
+        (self.shared.ports.history).completed(owed.commit, duration_ms);
         if let Some(transition) = &change.transition {
             self.shared.ports.history.record(number, id, transition);
         }

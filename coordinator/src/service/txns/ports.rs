@@ -77,6 +77,11 @@ pub trait MarkerQueue: Send + Sync + Debug + 'static {
 pub trait HistorySink: Send + Sync + Debug + 'static {
     /// Takes one transition of an id, which is durable or can be derived.
     fn record(&self, slot: u32, transactional_id: &str, transition: &Transition);
+
+    /// Takes the time from the start of a transaction to its completion.
+    fn completed(&self, commit: bool, duration_ms: i64) {
+        let _ = (commit, duration_ms);
+    }
 }
 
 /// All of them.

@@ -136,6 +136,10 @@ impl Slot {
         self.ids.entries()
     }
 
+    pub(super) fn active(&self) -> impl Iterator<Item = (&Arc<str>, &TxnEntry)> {
+        self.ids.active()
+    }
+
     /// How many ids there are, with those that are being made.
     pub(super) fn len(&self) -> usize {
         let made = self.pending.keys().filter(|id| self.entry(id).is_none());

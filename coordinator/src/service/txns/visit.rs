@@ -6,7 +6,7 @@ use std::sync::Arc;
 use store_adapter::ids::ProducerId;
 
 use super::Txns;
-use super::slot::Phase;
+use super::slot::{Phase, Slot};
 use crate::machine::txn::{self, Session, TopicPartitions, TxnEntry, TxnError};
 use crate::service::fences::LastUse;
 use crate::slot_hash::fnv1a32;
@@ -72,11 +72,26 @@ impl Txns {
             .collect()
     }
 
+    /// Like [`Self::visit`], but only for ids whose transaction has begun and is not complete.
+    pub fn visit_active(&self, look: &mut dyn FnMut(&Arc<str>, &TxnEntry)) -> Vec<SlotGap> {
+        let mut each = |slot: &Slot| slot.active().for_each(|(id, entry)| look(id, entry));
+        let numbers = 0..self.shared.count;
+        numbers
+            .filter_map(|number| self.read_slot(number, &mut each))
+            .collect()
+    }
+
     fn visit_slot(
         &self,
         number: u32,
         look: &mut dyn FnMut(&Arc<str>, &TxnEntry),
     ) -> Option<SlotGap> {
+        self.read_slot(number, |slot| {
+            slot.entries().for_each(|(id, entry)| look(id, entry));
+        })
+    }
+
+    fn read_slot(&self, number: u32, look: impl FnOnce(&Slot)) -> Option<SlotGap> {
         let gap = |state| SlotGap {
             slot: number,
             state,
@@ -87,9 +102,7 @@ impl Txns {
         let slot = slot.lock();
         match slot.phase {
             Phase::Ready => {
-                for (id, entry) in slot.entries() {
-                    look(id, entry);
-                }
+                look(&slot);
                 None
             }
             Phase::Claim | Phase::Reload | Phase::Rewrite => Some(gap(SlotState::Loading)),

@@ -1,5 +1,6 @@
 //! What others may ask of a group.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -35,6 +36,13 @@ pub struct DescribedMember {
     pub metadata: Bytes,
     /// What it was assigned.
     pub assignment: Bytes,
+}
+
+impl DescribedMember {
+    /// The partitions of a consumer by topic. Empty if its assignment is in another format.
+    pub fn partitions(&self) -> BTreeMap<String, Vec<i32>> {
+        super::subscription::partitions(&self.assignment).unwrap_or_default()
+    }
 }
 
 impl ClassicGroup {

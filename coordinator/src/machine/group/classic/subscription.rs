@@ -1,6 +1,6 @@
-//! Topics of a consumer's protocol metadata: version, topics; what follows is not looked at.
+//! The topics in a consumer's subscription, and the partitions in its assignment.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Most topics that are looked at: names of few bytes take far more in memory.
 const TOPICS_MAX: usize = 1 << 16;
@@ -16,15 +16,34 @@ pub(super) fn topics(metadata: &[u8], into: &mut BTreeSet<String>) -> Option<()>
     }
     let count = i32::from_be_bytes(take(&mut rest)?);
     for _ in 0..u32::try_from(count).ok()? {
-        let length = usize::try_from(i16::from_be_bytes(take(&mut rest)?)).ok()?;
-        let (name, after) = rest.split_at_checked(length)?;
-        into.insert(std::str::from_utf8(name).ok()?.to_owned());
+        into.insert(name(&mut rest)?);
         if into.len() > TOPICS_MAX {
             return None;
         }
-        rest = after;
     }
     Some(())
+}
+
+/// The partitions of a `ConsumerProtocolAssignment` by topic, or `None` if it is malformed.
+pub(super) fn partitions(assignment: &[u8]) -> Option<BTreeMap<String, Vec<i32>>> {
+    let mut rest = assignment.get(2..)?;
+    let number = |rest: &mut &[u8]| take(rest).map(i32::from_be_bytes);
+    let topics = usize::try_from(number(&mut rest)?).ok()?;
+    let topics = (0..topics.min(TOPICS_MAX)).map(|_| {
+        let topic = name(&mut rest)?;
+        let partitions = (0..number(&mut rest)?).map(|_| number(&mut rest));
+        Some((topic, partitions.collect::<Option<_>>()?))
+    });
+    topics.collect()
+}
+
+fn name(rest: &mut &[u8]) -> Option<String> {
+    let length = usize::try_from(i16::from_be_bytes(take(rest)?)).ok()?;
+    Some(
+        std::str::from_utf8(rest.split_off(..length)?)
+            .ok()?
+            .to_owned(),
+    )
 }
 
 fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
@@ -41,6 +60,17 @@ mod tests {
         let mut found = BTreeSet::new();
         topics(metadata, &mut found)?;
         Some(found.into_iter().collect())
+    }
+
+    #[test]
+    fn an_assignment_is_bounded_by_its_bytes() {
+        let whole = b"\0\0\0\0\0\x01\0\x01t\0\0\0\x02\0\0\0\x03\0\0\0\x05";
+        assert_eq!(
+            partitions(whole),
+            Some([("t".to_owned(), vec![3, 5])].into())
+        );
+        assert!((0..whole.len()).all(|len| partitions(&whole[..len]).is_none()));
+        assert_eq!(partitions(b"\0\0\0\0\0\x01\0\x01t\x7f\xff\xff\xff"), None);
     }
 
     #[test]
