@@ -1,10 +1,13 @@
 //! Who may ask, how many at a time, and how long a request may take.
 //!
-//! With a token everything but the probes `/livez` and `/readyz` needs it. Without one the surface
-//! is on loopback, which its caller sees to; then a request must name a loopback host, so that no
-//! web page of another name can read it through a browser (DNS rebinding). `/metrics` is data like
-//! any. The probes answer everybody, as those who run a process know it by many names, and tell the
-//! reasons, which name topics and files, only to who may ask for the rest.
+//! With a token, everything but the probes, the sign-in form and its assets needs that token or the
+//! cookie of a session. An action by cookie or by form must come from a page of the console.
+//!
+//! Without a token the port is on loopback, which its caller ensures. A request must then name a
+//! loopback host, so that no web page of another name can read it (DNS rebinding).
+//!
+//! The probes respond to everybody, but only authorized callers see their reasons, which name
+//! topics and files.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -22,7 +25,8 @@ use subtle::ConstantTimeEq;
 use crate::audit::Caller;
 use crate::body::BODY_MAX;
 use crate::listener::Line;
-use crate::{App, Problem};
+use crate::session::is_same_origin;
+use crate::{App, Problem, console};
 
 /// How long a request may take.
 const REQUEST_MAX: Duration = Duration::from_secs(30);
@@ -65,7 +69,7 @@ impl Token {
     }
 
     /// Whether `shown` is it, in a time that depends on the length of `shown` only.
-    fn is(&self, shown: &str) -> bool {
+    pub(crate) fn is(&self, shown: &str) -> bool {
         // `ct_eq` returns early on slices of different lengths, which would reveal the token's
         // length. Repeat or truncate the token to the length of `shown` first.
         let resized: Vec<u8> = self.0.bytes().cycle().take(shown.len()).collect();
@@ -92,19 +96,36 @@ pub(crate) async fn know(
     next.run(request).await
 }
 
+/// Why a request may not pass.
+fn refusal(app: &App, request: &Request) -> Option<Problem> {
+    let (path, headers) = (request.uri().path(), request.headers());
+    let is_from_browser = match &app.token {
+        Some(token) if shows(request, token) => return None,
+        Some(_) if console::is_public(path) || app.sessions.has(headers, app.txns.now_ms()) => true,
+        Some(_) => return Some(Problem::unauthorized()),
+        None => match foreign(request) {
+            Some(problem) => return Some(problem),
+            // The API takes only JSON, which another site cannot send without a preflight.
+            None => path.starts_with("/ui/"),
+        },
+    };
+    let is_forged = is_from_browser && !request.method().is_safe() && !is_same_origin(headers);
+    is_forged.then(|| Problem::forbidden("this request must come from a page of the console"))
+}
+
 /// Lets a request through that may pass, reads it, and bounds its time.
 pub(crate) async fn guard(State(app): State<App>, mut request: Request, next: Next) -> Response {
     let probe = matches!(request.uri().path(), "/livez" | "/readyz");
-    let refused = match &app.token {
-        Some(token) => (!shows(&request, token)).then(Problem::unauthorized),
-        None => foreign(&request),
-    };
+    let refused = refusal(&app, &request);
     let known = request.extensions().get::<ConnectInfo<Caller>>();
     let line = known.map(|ConnectInfo(caller)| Arc::clone(&caller.line));
     let trusted = Trusted(refused.is_none());
     if let Some(problem) = refused.filter(|_| !probe) {
         // Nothing more of it is read.
         drop(line.as_ref().map(Line::answer));
+        if problem.status() == 401 && console::is_navigation(&request) {
+            return console::sign_in::required(&request);
+        }
         return problem.into_response();
     }
     request.extensions_mut().insert(trusted);

@@ -5,6 +5,7 @@
 //! before anything is said to hang, the partition again: what ended in between is not open there.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use coordinator::machine::txn::{TxnEntry, TxnState};
 use coordinator::volume::format::{Extra, TxnEntryFile, rfc3339};
@@ -12,17 +13,15 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 
 use crate::model::{
-    LsoView, Next, OpenTxn, SlotGapView, Source, age, client_of, next, shown_state,
+    LsoView, Next, OpenTxn, Remedy, SlotGapView, Source, age, client_of, next, shown_state,
 };
 use crate::peers::Query;
-use crate::remedy::{remedies, sentence};
+use crate::remedy::{Target, remedies, sentence};
 use crate::views::{NoPartition, PartitionView, TxnViews};
 use crate::{App, Problem};
 
 /// Open transactions of a partition that are looked at; more are counted.
 const OPEN_MAX: usize = 1000;
-/// Held-back partitions that a broker explains at once.
-const EXPLAINED_MAX: usize = 50;
 /// How often partitions are looked at again that change while they are explained.
 const LOOKS_MAX: usize = 3;
 
@@ -40,22 +39,25 @@ pub(crate) fn segment(text: &str) -> String {
 
 /// A transaction that is open on a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Open {
-    pid: i64,
-    first_offset: i64,
+pub(crate) struct Open {
+    pub(crate) pid: i64,
+    pub(crate) first_offset: i64,
     epoch: i16,
     last_timestamp_ms: i64,
+    pub(crate) last_append_ms: i64,
 }
 
 /// What is open on a partition at one moment.
 #[derive(Debug, Clone)]
 pub(crate) struct Looked {
-    topic: String,
-    partition: i32,
-    view: PartitionView,
+    pub(crate) topic: String,
+    pub(crate) partition: i32,
+    pub(crate) view: PartitionView,
     /// In order of first offsets.
-    open: Vec<Open>,
-    count: usize,
+    pub(crate) open: Vec<Open>,
+    pub(crate) count: usize,
+    /// No coordinator here knows the transactions of a mirror topic, and they do not hang.
+    is_mirror: bool,
 }
 
 impl Looked {
@@ -75,6 +77,7 @@ impl Looked {
                     first_offset,
                     epoch: entry.epoch.0,
                     last_timestamp_ms: entry.last_timestamp,
+                    last_append_ms: entry.last_append_ms,
                 })
             }));
         })?;
@@ -84,6 +87,7 @@ impl Looked {
             view,
             open,
             count,
+            is_mirror: views.data().topic(topic).is_ok_and(|it| it.mirror),
         })
     }
 
@@ -126,6 +130,9 @@ impl From<Entry> for TxnEntryFile {
 pub(crate) struct Known {
     owners: BTreeMap<i64, Owner>,
     missing_slots: Vec<SlotGapView>,
+    /// The partitions kept changing while they were examined.
+    #[serde(skip)]
+    is_unsure: bool,
 }
 
 impl Known {
@@ -155,10 +162,10 @@ impl Known {
         Ok(known)
     }
 
-    /// One visit to all transactional ids of this broker.
+    /// Searches the active transactional ids of this broker, then all if a producer is missing.
     pub(crate) fn own(app: &App, wanted: &BTreeSet<i64>) -> Self {
         let (views, mut found) = (&*app.txns, BTreeMap::new());
-        let gaps = views.visit(&mut |id, entry| {
+        let note = |found: &mut BTreeMap<_, _>, id: &Arc<str>, entry: &TxnEntry| {
             let owed = entry.owed.iter().map(|owed| owed.producer_id.0);
             let before = entry.prev_pid.map(|pid| pid.0);
             // What is present wins over what was.
@@ -170,7 +177,12 @@ impl Known {
             if wanted.contains(&entry.pid.0) {
                 found.insert(entry.pid.0, (id.clone(), entry.clone()));
             }
-        });
+        };
+        let mut gaps = views.visit_active(&mut |id, entry| note(&mut found, id, entry));
+        if found.len() < wanted.len() {
+            found.clear();
+            gaps = views.visit(&mut |id, entry| note(&mut found, id, entry));
+        }
         let holds = views.holds();
         let owners = found.into_iter().map(|(pid, (id, entry))| {
             let held = holds.iter().find(|hold| hold.holds(Some(&id)));
@@ -185,14 +197,48 @@ impl Known {
         Self {
             owners: owners.collect(),
             missing_slots: gaps.into_iter().map(Into::into).collect(),
+            is_unsure: false,
         }
     }
 
+    /// Asks the coordinators until their responses fit `looks`, which it may replace.
+    pub(crate) async fn settled(app: &App, looks: &mut [Looked]) -> Result<Self, Problem> {
+        let mut known = Self::of(app, looks).await?;
+        for _ in 0..LOOKS_MAX {
+            if !known.look_again(&*app.txns, looks) {
+                return Ok(known);
+            }
+            known = Self::of(app, looks).await?;
+        }
+        known.is_unsure = true;
+        Ok(known)
+    }
+
+    /// What can be done about a transaction that is open on a partition.
+    pub(crate) fn remedies(
+        &self,
+        views: &dyn TxnViews,
+        look: &Looked,
+        txn: &OpenTxn,
+    ) -> Vec<Remedy> {
+        let target = Target {
+            id: txn.transactional_id.as_deref(),
+            producer_id: txn.producer_id,
+            txn_seq: txn.txn_seq,
+            at: Some((&look.topic, look.partition, txn.first_offset)),
+        };
+        let held = self.owners.get(&txn.producer_id).and_then(|it| it.held);
+        remedies(&txn.standing, &target, held, &views.kafka_address())
+    }
+
     /// How a transaction on a partition stands with its coordinator.
-    fn standing(&self, look: &Looked, open: &Open) -> &'static str {
+    pub(crate) fn standing(&self, look: &Looked, open: &Open) -> &'static str {
+        if look.is_mirror {
+            return "mirrored";
+        }
         let Some(Entry(entry)) = self.owners.get(&open.pid).map(|owner| &owner.entry) else {
-            let all_asked = self.missing_slots.is_empty();
-            return if all_asked { "hanging" } else { "unknown" };
+            let is_sure = self.missing_slots.is_empty() && !self.is_unsure;
+            return if is_sure { "hanging" } else { "unknown" };
         };
         let has = |partitions: &coordinator::machine::txn::TopicPartitions| {
             let numbers = partitions.get(look.topic.as_str());
@@ -207,6 +253,7 @@ impl Known {
             _ if owes => "queued",
             TxnState::Ongoing if takes_part => "ongoing",
             TxnState::PrepareCommit | TxnState::PrepareAbort if takes_part => "deciding",
+            _ if self.is_unsure => "unknown",
             _ => "hanging",
         }
     }
@@ -236,15 +283,15 @@ impl Known {
         moved
     }
 
-    fn open_txn(&self, look: &Looked, open: &Open, sure: bool, now_ms: i64) -> OpenTxn {
-        let standing = match self.standing(look, open) {
-            "hanging" if !sure => "unknown",
-            standing => standing,
-        };
-        let owner = self.owners.get(&open.pid);
+    pub(crate) fn open_txn(&self, look: &Looked, open: &Open, now_ms: i64) -> OpenTxn {
+        let standing = self.standing(look, open);
+        let owner = self.owners.get(&open.pid).filter(|_| !look.is_mirror);
         let live = matches!(standing, "ongoing" | "deciding" | "queued");
         let next = match (owner, standing) {
             (Some(owner), _) if live => owner.next.clone(),
+            (_, "mirrored") => {
+                Next::nothing("It ends when its marker is copied from the source cluster.")
+            }
             (_, "unknown") => Next::nothing("The coordinator could not confirm its state."),
             _ => Next::nothing(
                 "It will not end on its own: the coordinator has no record of it on this \
@@ -260,6 +307,7 @@ impl Known {
             last_timestamp_ms: open.last_timestamp_ms,
             standing: standing.into(),
             transactional_id: owner.map(|owner| owner.id.clone()),
+            txn_seq: entry.map(|entry| entry.txn_seq),
             state: owner.map(|owner| shown_state(&owner.entry.0).name().into()),
             start_ms,
             start: start_ms.map(rfc3339),
@@ -270,12 +318,12 @@ impl Known {
         }
     }
 
-    fn explained(&self, views: &dyn TxnViews, look: &Looked, sure: bool) -> LsoView {
+    fn explained(&self, views: &dyn TxnViews, look: &Looked) -> LsoView {
         let source = Source::owner(views);
         let view = &look.view;
         let open = look.open.iter();
         let open_transactions: Vec<_> = open
-            .map(|one| self.open_txn(look, one, sure, source.as_of_ms))
+            .map(|one| self.open_txn(look, one, source.as_of_ms))
             .collect();
         let holder = open_transactions.first().cloned();
         let holder = holder.filter(|_| view.last_stable < view.high_watermark);
@@ -287,14 +335,9 @@ impl Known {
             ),
             Some(holder) => sentence(holder, held_back),
         };
-        let remedies = holder.as_ref().map_or_else(Vec::new, |holder| {
-            let held = self
-                .owners
-                .get(&holder.producer_id)
-                .and_then(|owner| owner.held);
-            let place = (look.topic.as_str(), look.partition);
-            remedies(holder, place, held, &views.kafka_address())
-        });
+        let remedies = holder
+            .as_ref()
+            .map_or_else(Vec::new, |it| self.remedies(views, look, it));
         LsoView {
             topic: look.topic.clone(),
             topic_id: view.topic_id.clone(),
@@ -315,55 +358,11 @@ impl Known {
     }
 }
 
-/// Explains the last stable offsets of partitions that were looked at.
-pub(crate) async fn explain(app: &App, mut looks: Vec<Looked>) -> Result<Vec<LsoView>, Problem> {
-    let mut known = Known::of(app, &looks).await?;
-    let mut sure = false;
-    for _ in 0..LOOKS_MAX {
-        sure = !known.look_again(&*app.txns, &mut looks);
-        if sure {
-            break;
-        }
-        known = Known::of(app, &looks).await?;
-    }
-    app.beside(move |app| {
-        let explained = |look| known.explained(&*app.txns, look, sure);
-        looks.iter().map(explained).collect()
-    })
-    .await
-}
-
-/// The first held-back partitions that this broker leads, and how many there are.
-pub(crate) async fn held_back_here(app: &App) -> Result<(Vec<LsoView>, usize), Problem> {
-    let find = |app: &App| {
-        let (held_back, count) = app.txns.held_back(EXPLAINED_MAX);
-        // It may have been deleted since.
-        let look = |(topic, n): &(String, i32)| Looked::at(&*app.txns, topic, *n).ok();
-        (held_back.iter().filter_map(look).collect(), count)
-    };
-    let (looks, count) = app.beside(find).await?;
-    Ok((explain(app, looks).await?, count))
-}
-
-/// The held-back partitions of a cluster.
-pub(crate) struct HeldBack {
-    pub(crate) explained: Vec<LsoView>,
-    /// Including those that are not explained.
-    pub(crate) count: usize,
-    pub(crate) missing_brokers: Vec<i32>,
-}
-
-pub(crate) async fn held_back(app: &App) -> Result<HeldBack, Problem> {
-    let (mut explained, mut count) = held_back_here(app).await?;
-    let (parts, missing_brokers) = app.ask_others::<(Vec<_>, usize)>(Query::HeldBack).await;
-    for (more, their_count) in parts {
-        explained.extend(more);
-        count += their_count;
-    }
-    explained.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
-    Ok(HeldBack {
-        explained,
-        count,
-        missing_brokers,
-    })
+/// Explains the last stable offset of a partition that this broker leads.
+pub(crate) async fn explain(app: &App, topic: String, partition: i32) -> Result<LsoView, Problem> {
+    let look = move |app: &App| Looked::at(&*app.txns, &topic, partition);
+    let mut looks = [app.beside(look).await??];
+    let known = Known::settled(app, &mut looks).await?;
+    let explained = move |app: &App| known.explained(&*app.txns, &looks[0]);
+    app.beside(explained).await
 }

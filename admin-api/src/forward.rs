@@ -16,6 +16,7 @@ use tower::ServiceExt as _;
 
 use crate::body::BODY_MAX;
 use crate::peers::Query;
+use crate::routes::partitions::SHOWS_CONTENTS;
 use crate::views::Responder;
 use crate::{App, Problem, audit};
 
@@ -28,7 +29,13 @@ pub(crate) struct Forwarded {
     headers: Headers,
     body: Vec<u8>,
     client: Option<String>,
+    #[serde(default)]
+    hides_contents: bool,
 }
+
+/// Marks a request from a broker that hides the contents of records.
+#[derive(Debug, Clone)]
+pub(crate) struct HidesContents;
 
 /// The address of the client of a forwarded request.
 #[derive(Debug, Clone)]
@@ -86,6 +93,7 @@ async fn send(app: &App, owner: i32, request: Request) -> Result<Response, Probl
         }),
         body: body.map_err(|_| Problem::too_large())?.into(),
         client: audit::caller(&parts),
+        hides_contents: !app.enables(SHOWS_CONTENTS),
     });
     let returned: Returned = app.ask(owner, &query).await.map_err(|why| {
         let caution = if parts.method.is_safe() {
@@ -111,6 +119,9 @@ impl Forwarded {
         let mut request = Request::builder().method(&*self.method).uri(self.uri);
         for (name, value) in self.headers {
             request = request.header(name, value);
+        }
+        if self.hides_contents {
+            request = request.extension(HidesContents);
         }
         let request = request.extension(OnBehalfOf(self.client));
         let Ok(response) = routes

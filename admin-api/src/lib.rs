@@ -1,4 +1,4 @@
-//! The admin HTTP surface: health, metrics, transactions.
+//! The admin HTTP surface: health, metrics, the JSON API and the console.
 //!
 //! What it shows and does comes through [`Views`] and [`TxnViews`], which the process implements.
 //! It is served on loopback, or asks for a token; its caller sees to which. Errors are
@@ -9,18 +9,22 @@ mod access;
 mod audit;
 mod body;
 mod console;
+mod data;
 mod explain;
 mod fault;
 mod forward;
 mod health;
 mod jobs;
 mod listener;
+mod metrics;
 mod model;
 mod peers;
 mod problem;
 mod query;
 mod remedy;
 mod routes;
+mod session;
+mod stuck;
 pub mod views;
 
 use std::future::Future;
@@ -29,11 +33,8 @@ use std::net::TcpListener;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::{FromRef, State};
-use axum::http::header::{ACCEPT, CONTENT_TYPE};
-use axum::http::{HeaderMap, Uri};
+use axum::extract::FromRef;
 use axum::middleware::from_fn_with_state;
-use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use tokio::sync::Semaphore;
 
@@ -80,6 +81,9 @@ pub(crate) struct App {
     audit: Arc<AuditLog>,
     /// Places of requests that are answered at a time.
     answering: Arc<Semaphore>,
+    /// Places of open event streams.
+    streams: Arc<Semaphore>,
+    sessions: Arc<session::Sessions>,
 }
 
 impl FromRef<App> for Arc<dyn Views> {
@@ -97,15 +101,17 @@ pub fn router(parts: Parts) -> Router {
         faults: parts.faults,
         audit: Arc::default(),
         answering: Arc::new(Semaphore::new(access::ANSWERING_MAX)),
+        streams: Arc::new(Semaphore::new(routes::events::STREAMS_MAX)),
+        sessions: Arc::default(),
     };
     let forwarding = (app.clone(), peers::responder(&app));
-    routes::router()
-        .route_layer(from_fn_with_state(forwarding, forward::to_owner))
-        .route("/", get(console::page::page))
+    let api = routes::router().route_layer(from_fn_with_state(forwarding, forward::to_owner));
+    console::router(&app, api.clone().with_state(app.clone()))
+        .merge(api)
         .route("/problems/{kind}", get(problem::kind))
         .route("/livez", get(health::livez))
         .route("/readyz", get(health::readyz))
-        .route("/metrics", get(metrics))
+        .route("/metrics", get(metrics::metrics))
         .fallback(|| async { Problem::not_found() })
         .method_not_allowed_fallback(|| async { Problem::method_not_allowed() })
         .layer(from_fn_with_state(app.clone(), access::guard))
@@ -160,26 +166,6 @@ fn bounded(listener: TcpListener, sleep: Sleep) -> io::Result<Bounded> {
     listener.set_nonblocking(true)?;
     let listener = tokio::net::TcpListener::from_std(listener)?;
     Ok(Bounded::new(listener, sleep))
-}
-
-/// The text is valid in both formats; `Accept` decides which one it is declared as.
-async fn metrics(
-    State(views): State<Arc<dyn Views>>,
-    uri: Uri,
-    headers: HeaderMap,
-) -> Result<Response, Problem> {
-    const CLASSIC: &str = "text/plain; version=0.0.4; charset=utf-8";
-    const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-    query::Params::read(&uri, &[])?;
-    let text = views.metrics().map_err(Problem::internal)?;
-    let accept = headers.get(ACCEPT).and_then(|value| value.to_str().ok());
-    let classic = |accept: &str| accept.contains("text/plain") && !accept.contains("openmetrics");
-    let format = if accept.is_some_and(classic) {
-        CLASSIC
-    } else {
-        OPEN_METRICS
-    };
-    Ok(([(CONTENT_TYPE, format)], text).into_response())
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Queries between the admin APIs of a cluster's brokers. Each broker responds for what it owns,
 //! and the one that the client asked merges the parts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,10 +10,14 @@ use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::explain::{self, Known};
+use crate::data::Ends;
+use crate::explain::Known;
 use crate::forward::Forwarded;
 use crate::routes::actions::{self, Run};
-use crate::routes::{self, audit, detail, transactions};
+use crate::routes::{
+    self, audit, cluster, detail, events, groups, summary, timeline, transactions,
+};
+use crate::stuck::{self, Search};
 use crate::views::Responder;
 use crate::{App, Problem};
 
@@ -35,7 +39,20 @@ pub(crate) enum Query {
     Partitions(Vec<(String, i32)>, i64),
     /// What this producer has staged in these groups.
     Staged(Vec<String>, i64),
-    HeldBack,
+    Stuck(Search),
+    /// The producers that have staged offsets for the partitions of a search.
+    Stagers(Search),
+    /// The groups that consume these partitions.
+    Readers(BTreeMap<String, BTreeSet<i32>>),
+    /// The offsets of these topics.
+    Ends(BTreeSet<String>),
+    Groups(String),
+    /// Counts, and outcomes up to this time.
+    Summary(i64),
+    Traces(timeline::Wanted),
+    /// Transitions from a cursor on, or else from this sequence number.
+    Events(BTreeMap<i32, u64>, u64),
+    Health,
     Run(Run),
 }
 
@@ -66,7 +83,23 @@ async fn respond(app: &App, routes: Router, query: &str) -> Option<String> {
             json(app.beside(states).await)
         }
         Query::Staged(groups, pid) => json(Ok(detail::staged(&*app.txns, groups, pid))),
-        Query::HeldBack => json(explain::held_back_here(app).await),
+        Query::Stuck(search) => json(stuck::own(app, search).await),
+        Query::Stagers(search) => json(
+            app.beside(move |app| stuck::stagers(app, &search))
+                .await
+                .flatten(),
+        ),
+        Query::Readers(wanted) => json(
+            app.beside(move |app| groups::readers(app, &wanted))
+                .await
+                .flatten(),
+        ),
+        Query::Ends(topics) => json(app.beside(|app| Ends::own(app, topics).0).await),
+        Query::Groups(uri) => json(groups::own(app, uri.parse().ok()?).await),
+        Query::Summary(now_ms) => json(app.beside(move |app| summary::own(app, now_ms)).await),
+        Query::Traces(wanted) => json(Ok(wanted.traces(app))),
+        Query::Events(cursor, otherwise) => json(Ok(events::own(app, &cursor, otherwise)?)),
+        Query::Health => json(Ok(cluster::own_health(app))),
         Query::Run(run) => json(actions::run_here(app, run).await),
     }
 }

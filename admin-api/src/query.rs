@@ -198,16 +198,22 @@ impl<T> Page<T> {
     }
 
     /// Offers an entry, which is made only if it may be on the page.
-    pub(crate) fn offer(&mut self, key: Key, make: impl FnOnce() -> T) {
+    pub(crate) fn offer(&mut self, Key(rank, name): Key, make: impl FnOnce() -> T) {
+        self.offer_named(rank, &name, make);
+    }
+
+    /// The same, without a copy of the name unless the entry is kept.
+    pub(crate) fn offer_named(&mut self, rank: i64, name: &str, make: impl FnOnce() -> T) {
         self.matched += 1;
-        if self.ask.after.as_ref().is_some_and(|after| key <= *after) {
+        let is_after = |key: &Key| (rank, name) > (key.0, &key.1);
+        if !self.ask.after.as_ref().is_none_or(is_after) {
             return;
         }
         let last = self.kept.last_key_value().map(|(last, _)| last);
-        if self.kept.len() > self.ask.size && last.is_some_and(|last| key > *last) {
+        if self.kept.len() > self.ask.size && last.is_some_and(is_after) {
             return;
         }
-        self.kept.insert(key, make());
+        self.kept.insert(Key(rank, name.to_owned()), make());
         // One more than is shown says that there is a next page.
         if self.kept.len() > self.ask.size + 1 {
             self.kept.pop_last();

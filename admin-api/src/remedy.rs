@@ -1,9 +1,9 @@
 //! What can be done about a transaction that holds a partition back, and what is said about it.
 
-use std::fmt;
+use serde_json::json;
 
 use crate::explain::segment;
-use crate::model::{OpenTxn, Remedy};
+use crate::model::{Age, OpenTxn, Remedy};
 
 /// The body of a request that has to say why.
 const WHY: &str = r#"{"reason":"WHY"}"#;
@@ -20,40 +20,37 @@ pub(crate) fn word(text: &str) -> Option<String> {
     Some(format!("'{}'", text.replace('\'', r"'\''")))
 }
 
-/// A time that has passed, in its largest unit.
-pub(crate) struct Age(pub(crate) i64);
-
-impl fmt::Display for Age {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let seconds = self.0.max(0) / 1000;
-        match seconds {
-            0..=119 => write!(f, "{seconds} s"),
-            120..=7199 => write!(f, "{} min", seconds / 60),
-            _ => write!(f, "{} h", seconds / 3600),
-        }
-    }
-}
-
 /// A number of things, and what they do.
 pub(crate) fn counted(count: i64, one: &str, many: &str) -> String {
     format!("{count} {}", if count == 1 { one } else { many })
 }
 
-/// Who holds a partition back, since when, and what happens next.
-pub(crate) fn sentence(holder: &OpenTxn, held_back: i64) -> String {
-    let who = match &holder.transactional_id {
-        Some(id) => format!("{id:?} (producer {})", holder.producer_id),
-        None => format!("producer {}", holder.producer_id),
-    };
-    let since = holder
-        .age_ms
-        .map_or_else(String::new, |age_ms| format!(" {} ago", Age(age_ms)));
-    let what = match &*holder.standing {
+/// What a transaction of this standing is called.
+pub(crate) fn kind(standing: &str) -> &'static str {
+    match standing {
         "ongoing" => "an open transaction",
         "deciding" | "queued" => "a decided but incomplete transaction",
         "hanging" => "a hanging transaction",
+        "mirrored" => "a mirrored transaction",
         _ => "a transaction",
-    };
+    }
+}
+
+/// A transactional id with its producer, or the producer alone.
+pub(crate) fn who(id: Option<&str>, pid: i64) -> String {
+    id.map_or_else(
+        || format!("producer {pid}"),
+        |id| format!("{id:?} (producer {pid})"),
+    )
+}
+
+/// Who holds a partition back, since when, and what happens next.
+pub(crate) fn sentence(holder: &OpenTxn, held_back: i64) -> String {
+    let who = who(holder.transactional_id.as_deref(), holder.producer_id);
+    let since = holder
+        .age_ms
+        .map_or_else(String::new, |age_ms| format!(" {} ago", Age(age_ms)));
+    let what = kind(&holder.standing);
     let offsets = counted(held_back, "offset is", "offsets are");
     format!(
         "{offsets} held back by {what} of {who}. It started{since} at offset {}. {}",
@@ -79,33 +76,47 @@ impl Remedy {
     }
 }
 
-/// What can be done about `holder`, which holds a partition back. `held` is the fault that holds
-/// its markers, `address` where Kafka clients reach the cluster.
+/// One transaction. A remedy names it exactly, so that it cannot affect the producer's next one.
+pub(crate) struct Target<'a> {
+    pub(crate) id: Option<&'a str>,
+    pub(crate) producer_id: i64,
+    pub(crate) txn_seq: Option<u64>,
+    /// The topic, partition and offset of its first record.
+    pub(crate) at: Option<(&'a str, i32, i64)>,
+}
+
+/// What can be done about a transaction. `held` is the fault that holds its markers, and `address`
+/// is where Kafka clients connect.
 pub(crate) fn remedies(
-    holder: &OpenTxn,
-    (topic, partition): (&str, i32),
+    standing: &str,
+    txn: &Target<'_>,
     held: Option<u64>,
     address: &str,
 ) -> Vec<Remedy> {
-    let txn = |rest: String| Some(format!("fencepost txn -b {} {rest}", word(address)?));
-    let id = holder.transactional_id.as_deref().unwrap_or_default();
-    match &*holder.standing {
+    let command = txn.at.and_then(|(topic, partition, offset)| {
+        let (address, topic) = (word(address)?, word(topic)?);
+        let place = format!("--topic {topic} --partition {partition} --start-offset {offset}");
+        Some(format!("fencepost txn -b {address} abort {place}"))
+    });
+    match standing {
         "ongoing" => {
-            let request = format!("POST /api/v1/transactions/{}/abort", segment(id));
-            let typed = word(id);
-            let command =
-                typed.and_then(|id| txn(format!("force-terminate --transactional-id {id}")));
+            let id = segment(txn.id.unwrap_or_default());
+            let body =
+                json!({"producerId": txn.producer_id, "txnSeq": txn.txn_seq, "reason": "WHY"});
             let text = "Abort the transaction. This fences its producer, and read_committed \
                         consumers skip its records.";
             vec![
                 Remedy::words("Wait for the producer to end the transaction, or for its timeout."),
                 Remedy {
-                    body: Some(WHY.to_owned()),
+                    body: Some(body.to_string()),
                     command,
-                    ..Remedy::request(text, request)
+                    ..Remedy::request(text, format!("POST /api/v1/transactions/{id}/abort"))
                 },
             ]
         }
+        "mirrored" => vec![Remedy::words(
+            "End the transaction on the source cluster, and keep fencepost mirror running.",
+        )],
         "deciding" | "queued" => {
             let release = held.map(|number| {
                 let request = format!("DELETE /api/v1/faults/{number}");
@@ -122,12 +133,6 @@ pub(crate) fn remedies(
             release.into_iter().chain([again]).collect()
         }
         "hanging" => {
-            let command = word(topic).and_then(|topic| {
-                txn(format!(
-                    "abort --topic {topic} --partition {partition} --start-offset {}",
-                    holder.first_offset
-                ))
-            });
             vec![Remedy {
                 command,
                 ..Remedy::words(
@@ -137,7 +142,7 @@ pub(crate) fn remedies(
             }]
         }
         _ => vec![Remedy::request(
-            "Check for corrupt files and for coordinator state that is still loading.",
+            "Check for brokers that are down, state that is still loading, and corrupt files.",
             "GET /readyz?verbose",
         )],
     }

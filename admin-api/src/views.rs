@@ -18,6 +18,8 @@ use coordinator::service::txns::SlotGap;
 use coordinator::volume::format::{FencesFile, HistoryLine, IdBlockFile};
 
 use crate::Check;
+pub use crate::data::DataViews;
+pub use crate::model::{ConfigEntry, LedPartition, Record, Topic};
 
 /// A boxed future that may move between threads.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -187,6 +189,10 @@ pub trait TxnViews: Send + Sync + 'static {
     fn slot_of(&self, id: &str) -> u32;
     /// Shows every id that this broker coordinates, and says of which slots it can't.
     fn visit(&self, look: &mut dyn FnMut(&Arc<str>, &TxnEntry)) -> Vec<SlotGap>;
+    /// Like [`Self::visit`], but it may skip ids that have no transaction in progress.
+    fn visit_active(&self, look: &mut dyn FnMut(&Arc<str>, &TxnEntry)) -> Vec<SlotGap> {
+        self.visit(look)
+    }
     /// What is known of an id.
     ///
     /// # Errors
@@ -254,5 +260,10 @@ pub trait TxnViews: Send + Sync + 'static {
     /// With `None`, the API responds for this broker alone.
     fn cluster(&self) -> Option<&dyn ClusterViews> {
         None
+    }
+
+    /// Topics, groups, records and configuration.
+    fn data(&self) -> &dyn DataViews {
+        &()
     }
 }

@@ -1,3 +1,91 @@
-//! What people see in a browser. Pages belong here; they show only what the API returns.
+//! The console: HTML pages for people. Each page is rendered from responses of the JSON API, which
+//! it calls in process, so the two cannot disagree and both respond for the whole cluster.
 
-pub(crate) mod page;
+mod drawings;
+mod frame;
+mod pages;
+mod parts;
+pub(crate) mod sign_in;
+mod visit;
+mod words;
+
+use axum::Router;
+use axum::extract::Request;
+use axum::http::header::{ACCEPT, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
+use axum::response::Redirect;
+use axum::routing::{get, post};
+
+use crate::App;
+use pages::{
+    abort, cluster, groups, overview, partition, stuck, topics, transaction, transactions,
+};
+
+const ASSETS: [(&str, &str, &str); 3] = [
+    (
+        "/ui/console.css",
+        "text/css; charset=utf-8",
+        include_str!("assets/console.css"),
+    ),
+    (
+        "/ui/console.js",
+        "text/javascript; charset=utf-8",
+        include_str!("assets/console.js"),
+    ),
+    (
+        "/ui/icon.svg",
+        "image/svg+xml",
+        include_str!("assets/icon.svg"),
+    ),
+];
+
+#[derive(Clone)]
+pub(crate) struct Console {
+    app: App,
+    api: Router,
+}
+
+pub(crate) fn router(app: &App, api: Router) -> Router<App> {
+    let mut router = Router::new();
+    for (path, kind, text) in ASSETS {
+        let headers = [(CONTENT_TYPE, kind), (X_CONTENT_TYPE_OPTIONS, "nosniff")];
+        router = router.route(path, get(async move || (headers, text)));
+    }
+    let home = || get(async || Redirect::to("/"));
+    let app = app.clone();
+    router
+        .route("/", get(overview::page))
+        .route("/ui", home())
+        .route("/ui/", home())
+        .route(sign_in::PATH, home().post(sign_in::sign_in))
+        .route("/ui/sign-out", post(sign_in::sign_out))
+        .route("/ui/stuck", get(stuck::page))
+        .route("/ui/reconcile", post(stuck::reconcile))
+        .route("/ui/transactions", get(transactions::page))
+        .route("/ui/transactions/{id}", get(transaction::page))
+        .route("/ui/abort", home().post(abort::transaction))
+        .route("/ui/abort-hanging", home().post(abort::hanging))
+        .route("/ui/topics", get(topics::list))
+        .route("/ui/topics/{topic}", get(topics::one))
+        .route(
+            "/ui/topics/{topic}/partitions/{partition}",
+            get(partition::page),
+        )
+        .route("/ui/groups", get(groups::list))
+        .route("/ui/groups/{id}", get(groups::one))
+        .route("/ui/cluster", get(cluster::page))
+        .route("/ui/audit", get(pages::audit::page))
+        .route("/ui/config", get(pages::config::page))
+        .route("/ui/{*unknown}", get(pages::unknown))
+        .with_state(Console { app, api })
+}
+
+/// Whether a path is needed to sign in.
+pub(crate) fn is_public(path: &str) -> bool {
+    path == sign_in::PATH || ASSETS.iter().any(|asset| asset.0 == path)
+}
+
+/// Whether a browser asks for something to display.
+pub(crate) fn is_navigation(request: &Request) -> bool {
+    let accept = request.headers().get(ACCEPT);
+    accept.is_some_and(|it| it.to_str().is_ok_and(|it| it.contains("text/html")))
+}

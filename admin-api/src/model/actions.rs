@@ -3,11 +3,11 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{Source, Transaction};
+use super::{OpenTxn, Source, Transaction};
 use crate::Fault;
 
 /// A partition that receives an abort marker.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct MarkedPartition {
     /// Topic name.
@@ -22,7 +22,7 @@ pub(crate) struct MarkedPartition {
 }
 
 /// The effects of an abort.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct AbortPlan {
     /// Partitions that receive an abort marker. At most 1,000 are listed.
@@ -38,7 +38,7 @@ pub(crate) struct AbortPlan {
 }
 
 /// The result of an abort request.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct AbortOutcome {
     #[serde(flatten)]
@@ -47,8 +47,7 @@ pub(crate) struct AbortOutcome {
     pub(crate) dry_run: bool,
     /// `aborted`: the abort is complete. `deciding`: the abort is final, but its markers are still
     /// being written. `would-abort`: the dry run succeeded.
-    #[schema(value_type = String)]
-    pub(crate) outcome: &'static str,
+    pub(crate) outcome: String,
     /// The effects of the abort.
     pub(crate) plan: AbortPlan,
     /// The transactional id before the abort.
@@ -85,7 +84,7 @@ pub(crate) struct PassOutcome {
 }
 
 /// The active injected faults.
-#[derive(Debug, Clone, PartialEq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub(crate) struct FaultList {
     #[serde(flatten)]
     pub(crate) source: Source,
@@ -109,9 +108,10 @@ pub(crate) struct AuditEntry {
     /// Remote address of the caller.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) who: Option<String>,
-    /// `abort`, `abort-dry-run`, `reaper-run`, `reconcile-run`, `fault-add` or `fault-release`.
+    /// `abort`, `abort-dry-run`, `abort-hanging`, `abort-hanging-dry-run`, `reaper-run`,
+    /// `reconcile-run`, `fault-add` or `fault-release`.
     pub(crate) action: String,
-    /// The transactional id or fault id that the request named.
+    /// The transactional id, partition or fault id that the request named.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) target: Option<String>,
     /// The reason given by the caller.
@@ -145,4 +145,20 @@ pub(crate) struct Audit {
     /// Live brokers that did not respond in time. Absent if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) missing_brokers: Vec<i32>,
+}
+
+/// The result of a request to abort a hanging transaction.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct HangingAbort {
+    #[serde(flatten)]
+    pub(crate) source: Source,
+    /// True for a dry run, which changes nothing.
+    pub(crate) dry_run: bool,
+    /// `aborted` or `would-abort`.
+    pub(crate) outcome: String,
+    /// The transaction before the abort.
+    pub(crate) transaction: OpenTxn,
+    /// Number of offsets from its first record to the high watermark.
+    pub(crate) held_back: i64,
 }

@@ -4,77 +4,78 @@ use std::collections::BTreeMap;
 
 use coordinator::service::cluster::{Assignment, Member, Ownership};
 use coordinator::volume::format::Health;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::Source;
+use crate::Fault;
 use crate::views::ClusterViews;
 
 /// A broker that has registered on the volume.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ClusterMember {
     /// Broker id.
-    broker: i32,
+    pub(crate) broker: i32,
     /// `alive`, `draining`, `dead`, or `unknown` until a heartbeat is seen.
-    state: String,
+    pub(crate) state: String,
     /// Number of the broker's process. It grows with every start.
-    instance: u64,
+    pub(crate) instance: u64,
     /// Software version.
-    version: String,
+    pub(crate) version: String,
     /// Advertised `HOST:PORT` by listener name.
-    listeners: BTreeMap<String, String>,
+    pub(crate) listeners: BTreeMap<String, String>,
     /// `HOST:PORT` on which it listens for other brokers.
     #[serde(skip_serializing_if = "Option::is_none")]
-    peer: Option<String>,
+    pub(crate) peer: Option<String>,
     /// Why the responding broker cannot reach this one, if it cannot.
     #[serde(skip_serializing_if = "Option::is_none")]
-    unreachable: Option<String>,
+    pub(crate) unreachable: Option<String>,
     /// The transaction slots that it owns.
-    txn_slots: Vec<u32>,
+    pub(crate) txn_slots: Vec<u32>,
     /// The group slots that it owns.
-    group_slots: Vec<u32>,
+    pub(crate) group_slots: Vec<u32>,
     /// The shards that it owns.
-    shards: Vec<u32>,
+    pub(crate) shards: Vec<u32>,
     /// Number of partitions that it leads.
-    partitions: usize,
+    pub(crate) partitions: usize,
 }
 
 /// A set of partitions that have one leader and move together.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub(crate) struct Shard {
     /// Shard number.
-    shard: u32,
+    pub(crate) shard: u32,
     /// Id of the owning broker.
-    broker: i32,
+    pub(crate) broker: i32,
     /// Grows with every change of the owner.
-    epoch: u32,
+    pub(crate) epoch: u32,
     /// Number of partitions.
-    partitions: usize,
+    pub(crate) partitions: usize,
 }
 
 /// The brokers on a volume, and what each of them owns.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Cluster {
     #[serde(flatten)]
-    source: Source,
+    pub(crate) source: Source,
     /// Cluster id.
-    cluster_id: String,
+    pub(crate) cluster_id: String,
     /// Id of the broker that wrote the assignment.
-    controller: i32,
+    pub(crate) controller: i32,
     /// Grows with every new controller.
-    controller_epoch: u64,
+    pub(crate) controller_epoch: u64,
     /// Grows with every change of the assignment.
-    assignment_version: u64,
+    pub(crate) assignment_version: u64,
     /// Every registered broker, by id.
-    members: Vec<ClusterMember>,
+    pub(crate) members: Vec<ClusterMember>,
     /// Every shard, by number.
-    shards: Vec<Shard>,
+    pub(crate) shards: Vec<Shard>,
     /// Slots and shards whose owner is draining or dead, such as `shard-3` or `txn-slot-17`.
-    pending_moves: Vec<String>,
+    pub(crate) pending_moves: Vec<String>,
     /// Human-readable remarks on the placement.
-    notes: Vec<String>,
+    pub(crate) notes: Vec<String>,
 }
 
 impl Cluster {
@@ -168,4 +169,71 @@ impl ClusterMember {
         let kinds = kinds.into_iter();
         kinds.flat_map(|(kind, numbers)| numbers.iter().map(move |n| format!("{kind}-{n}")))
     }
+}
+
+/// A broker config.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct ConfigEntry {
+    /// Name of the config.
+    pub key: String,
+    /// The value in effect. Absent for secrets and ignored keys.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value: Option<String>,
+    /// Where the value comes from, such as `default` or a flag.
+    pub origin: String,
+    /// The default value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub default: Option<String>,
+    /// True for a Kafka config that is set but has no effect.
+    pub ignored: bool,
+    /// What the config does, or why it is ignored.
+    pub description: String,
+}
+
+/// The configuration of the responding broker.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Config {
+    #[serde(flatten)]
+    pub(crate) source: Source,
+    /// The configs, ordered by key.
+    pub(crate) configs: Vec<ConfigEntry>,
+}
+
+/// A readiness check that has failed or is degraded.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct CheckResult {
+    /// Name of the check, as in `/readyz`.
+    pub(crate) name: String,
+    /// True if the broker is not ready because of it, false if it is only degraded.
+    pub(crate) failed: bool,
+    /// What is wrong.
+    pub(crate) reason: String,
+}
+
+/// The health of one broker.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct BrokerHealth {
+    /// Broker id.
+    pub(crate) broker: i32,
+    /// Empty if the broker is healthy.
+    pub(crate) problems: Vec<CheckResult>,
+    /// Its active injected faults.
+    pub(crate) faults: Vec<Fault>,
+}
+
+/// The health of all live brokers.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ClusterHealth {
+    #[serde(flatten)]
+    pub(crate) source: Source,
+    /// The brokers that responded, ordered by id.
+    pub(crate) brokers: Vec<BrokerHealth>,
+    /// Live brokers that did not respond in time.
+    pub(crate) missing_brokers: Vec<i32>,
 }

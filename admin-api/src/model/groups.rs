@@ -1,12 +1,12 @@
 //! The offsets of a group.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::Source;
+use super::{Source, TopicPartitions};
 
 /// A committed offset.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct GroupOffset {
     /// Topic name.
@@ -34,7 +34,7 @@ pub(crate) struct GroupOffset {
 }
 
 /// A staged offset. It takes effect only if its transaction commits.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct PendingOffset {
     /// Topic name.
@@ -51,7 +51,7 @@ pub(crate) struct PendingOffset {
 }
 
 /// The offsets staged by one transaction.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct PendingTxn {
     /// Producer id.
@@ -67,7 +67,7 @@ pub(crate) struct PendingTxn {
 }
 
 /// The committed and staged offsets of a consumer group.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct GroupOffsets {
     #[serde(flatten)]
@@ -86,4 +86,80 @@ pub(crate) struct GroupOffsets {
     /// Staged offsets, by producer. Consumers do not see them until the transaction commits. At
     /// most 1,000 transactions are listed.
     pub(crate) pending: Vec<PendingTxn>,
+}
+
+/// A consumer group in a list.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct GroupSummary {
+    /// Group id.
+    pub(crate) group: String,
+    /// Id of the coordinating broker.
+    pub(crate) coordinator: i32,
+    /// Kafka's state name, such as `Stable` or `Empty`.
+    pub(crate) state: String,
+    /// `consumer`, `connect`, or empty if the group never had a member.
+    pub(crate) protocol_type: String,
+    /// Number of members.
+    pub(crate) member_count: usize,
+    /// Topics for which it has committed offsets. At most 100 are listed.
+    pub(crate) topics: Vec<String>,
+    /// Sum of the distances to the high watermarks, including transaction markers. Absent if the
+    /// group has no offsets or a partition is unavailable.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) lag: Option<i64>,
+    /// Sum of the distances to the last stable offsets.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) lag_to_last_stable: Option<i64>,
+    /// Number of transactions that have staged offsets for the group.
+    pub(crate) pending_count: usize,
+}
+
+/// A page of consumer groups.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct GroupList {
+    #[serde(flatten)]
+    pub(crate) source: Source,
+    /// Number of groups that match the filters, across all pages.
+    pub(crate) matched: usize,
+    /// The groups on this page, ordered by id.
+    pub(crate) groups: Vec<GroupSummary>,
+    /// Pass as `page_token` to get the next page. Absent on the last page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) next_page_token: Option<String>,
+    /// Live brokers that did not respond in time.
+    pub(crate) missing_brokers: Vec<i32>,
+}
+
+/// A member of a consumer group.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct GroupMember {
+    /// Member id.
+    pub(crate) member_id: String,
+    /// The `group.instance.id` of a static member.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) instance_id: Option<String>,
+    /// The client's `client.id`.
+    pub(crate) client_id: String,
+    /// The client's host.
+    pub(crate) host: String,
+    /// The partitions assigned to a consumer.
+    pub(crate) assignment: Vec<TopicPartitions>,
+}
+
+/// A consumer group and its members.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct GroupDetail {
+    #[serde(flatten)]
+    pub(crate) source: Source,
+    #[serde(flatten)]
+    pub(crate) summary: GroupSummary,
+    /// The assignor of a stable group, such as `range`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) protocol: Option<String>,
+    /// The members. At most 1,000 are listed.
+    pub(crate) members: Vec<GroupMember>,
 }

@@ -8,26 +8,26 @@
 mod actions;
 mod cluster;
 mod groups;
+mod history;
 mod partitions;
+mod records;
 mod shared;
+mod stuck;
+mod topics;
 mod transactions;
+
+use std::fmt;
 
 use coordinator::volume::format::rfc3339;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-pub(crate) use actions::{
-    AbortOutcome, AbortPlan, Audit, AuditEntry, FaultList, MarkedPartition, PassOutcome, Unfinished,
+#[allow(clippy::wildcard_imports, reason = "the models share one namespace")]
+pub(crate) use self::{
+    actions::*, cluster::*, groups::*, history::*, partitions::*, records::*, shared::*, stuck::*,
+    topics::*, transactions::*,
 };
-pub(crate) use cluster::Cluster;
-pub(crate) use groups::{GroupOffset, GroupOffsets, PendingOffset, PendingTxn};
-pub(crate) use partitions::{LsoView, OpenTxn, Producer, Producers, Remedy};
-pub(crate) use shared::{FenceFile, Fences, IdBlock, MarkerEntry, MarkerQueue, ProducerIds};
-pub(crate) use transactions::{
-    History, HistoryEntry, MissingPartition, Next, PartitionState, SlotGapView, StagedGroup,
-    Transaction, TransactionDetail, TransactionList, client_of, next, once, shown_state,
-};
-
+pub use self::{cluster::ConfigEntry, records::Record, topics::LedPartition, topics::Topic};
 use crate::views::TxnViews;
 
 /// Where and when the data in a response was read.
@@ -73,6 +73,20 @@ impl Source {
 /// How long ago something was, ms; nothing, where the clock has stepped back since.
 pub(crate) fn age(at_ms: i64, now_ms: i64) -> i64 {
     now_ms.saturating_sub(at_ms).max(0)
+}
+
+/// A duration in ms, shown in its largest unit.
+pub(crate) struct Age(pub(crate) i64);
+
+impl fmt::Display for Age {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let seconds = self.0.max(0) / 1000;
+        match seconds {
+            0..=119 => write!(f, "{seconds} s"),
+            120..=7199 => write!(f, "{} min", seconds / 60),
+            _ => write!(f, "{} h", seconds / 3600),
+        }
+    }
 }
 
 /// Partitions of one topic.

@@ -4,8 +4,7 @@ use coordinator::machine::producer::{BatchMetadata, ProducerEntry};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::transactions::ClientView;
-use super::{Next, SlotGapView, Source};
+use super::{ClientView, Next, SlotGapView, Source};
 
 /// A transaction that is open on a partition.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -22,11 +21,15 @@ pub(crate) struct OpenTxn {
     /// `ongoing`: the producer can still commit or abort. `deciding`: the outcome is decided and
     /// the marker is being written. `queued`: the marker is queued for a broker. `hanging`: the
     /// coordinator has no record of the transaction on this partition and will never end it.
-    /// `unknown`: the state could not be confirmed with the coordinator.
+    /// `mirrored`: it belongs to the source of a mirror topic. `unknown`: the state could not be
+    /// confirmed with the coordinator.
     pub(crate) standing: String,
     /// The transactional id, if the coordinator knows the producer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) transactional_id: Option<String>,
+    /// Sequence number of the transaction, if the coordinator knows it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) txn_seq: Option<u64>,
     /// Kafka's name for the state of the transactional id at the coordinator.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) state: Option<String>,
@@ -103,7 +106,7 @@ pub(crate) struct LsoView {
 }
 
 /// A record batch appended by a producer.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct BatchView {
     /// Sequence number of the first record.
@@ -119,7 +122,7 @@ pub(crate) struct BatchView {
 }
 
 /// The state of a producer on one partition.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Producer {
     /// Producer id.
@@ -173,7 +176,7 @@ impl Producer {
 }
 
 /// A page of the producers of a partition.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Producers {
     #[serde(flatten)]

@@ -3,13 +3,13 @@
 use coordinator::machine::producer::id_block::BLOCK_LEN;
 use coordinator::service::cluster::{Found, QueuedMarkers};
 use coordinator::volume::format::{FencesFile, IdBlockFile};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Source, TopicPartitions, age};
 
 /// A fence: all partitions reject writes from this producer with a lower epoch.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct FenceEntry {
     /// Producer id.
@@ -22,7 +22,7 @@ pub(crate) struct FenceEntry {
 }
 
 /// The fences published by one broker.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub(crate) struct FenceFile {
     /// Broker id.
     pub(crate) broker: i32,
@@ -36,7 +36,7 @@ pub(crate) struct FenceFile {
 }
 
 /// A page of the producer fences of all brokers.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Fences {
     #[serde(flatten)]
@@ -80,7 +80,7 @@ impl FenceFile {
 }
 
 /// The markers of one transaction, queued for one broker to write.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct MarkerEntry {
     /// Id of the broker that must write the markers.
@@ -153,7 +153,7 @@ impl MarkerEntry {
 }
 
 /// A page of the marker queues of all brokers.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct MarkerQueue {
     #[serde(flatten)]
@@ -172,7 +172,7 @@ pub(crate) struct MarkerQueue {
 }
 
 /// The producer ids reserved by one broker.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct IdBlock {
     /// Broker id.
@@ -193,7 +193,7 @@ pub(crate) struct IdBlock {
 }
 
 /// The producer ids reserved by all brokers.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub(crate) struct ProducerIds {
     #[serde(flatten)]
     pub(crate) source: Source,

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coordinator::machine::txn::{Client, TopicPartitions as Partitions, TxnEntry, TxnState, shown};
 use coordinator::service::txns::{SlotGap, SlotState};
-use coordinator::volume::format::{HistoryLine, rfc3339};
+use coordinator::volume::format::rfc3339;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{Source, TopicPartitions, age};
+use super::{Age, PendingOffset, Source, TopicPartitions, age};
 use crate::views::TxnViews;
 
 /// A Kafka client.
@@ -131,6 +131,11 @@ pub(crate) fn shown_state(entry: &TxnEntry) -> TxnState {
     }
 }
 
+/// Whether a transaction in this state has begun and is not complete.
+pub(crate) fn is_active(state: TxnState) -> bool {
+    state == TxnState::Ongoing || state.prepared().is_some()
+}
+
 /// Partitions by topic, as lists.
 pub(crate) fn partitions_of(partitions: &Partitions) -> Vec<TopicPartitions> {
     let one = partitions.iter().map(|(topic, numbers)| TopicPartitions {
@@ -154,7 +159,7 @@ impl Transaction {
     pub(crate) fn of(views: &dyn TxnViews, source: &Source, id: &str, entry: &TxnEntry) -> Self {
         let now_ms = source.as_of_ms;
         let shown = shown(entry);
-        let active = shown.state == TxnState::Ongoing || shown.state.prepared().is_some();
+        let active = is_active(shown.state);
         let deadline_ms = deadline_ms(entry);
         let age_ms = entry.start_ms.map(|start| age(start, now_ms));
         let owed = entry.owed.iter().flat_map(|owed| {
@@ -229,8 +234,8 @@ pub(crate) fn next(views: &dyn TxnViews, id: &str, entry: &TxnEntry, now_ms: i64
         let text = if at_ms < now_ms {
             "The transaction has timed out. The next timeout check will abort it.".to_owned()
         } else {
-            let after = (at_ms - now_ms).div_euclid(1000);
-            format!("The transaction times out in {after} s unless its producer ends it.")
+            let after = Age(at_ms - now_ms);
+            format!("The transaction times out in {after} unless its producer ends it.")
         };
         ("abort-by-timeout", Some(at_ms), text)
     } else {
@@ -338,7 +343,7 @@ pub(crate) struct PartitionState {
 }
 
 /// A partition of the transaction whose state cannot be read.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub(crate) struct MissingPartition {
     /// Topic name.
     pub(crate) topic: String,
@@ -359,10 +364,13 @@ pub(crate) struct StagedGroup {
     /// Why the group cannot be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) reason: Option<String>,
+    /// The staged offsets. At most 100 are listed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) pending: Vec<PendingOffset>,
 }
 
 /// A transactional id, with the state of its transaction on each partition and group.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct TransactionDetail {
     #[serde(flatten)]
@@ -375,102 +383,42 @@ pub(crate) struct TransactionDetail {
     pub(crate) partitions_missing: Vec<MissingPartition>,
     /// Staged offsets, by group.
     pub(crate) staged: Vec<StagedGroup>,
+    /// The id's entry in its slot file, as the coordinator has it in memory.
+    #[schema(value_type = Object)]
+    pub(crate) slot_entry: serde_json::Value,
 }
 
-/// One state transition.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+/// The transactions that completed in one interval.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct HistoryEntry {
-    /// Time of the transition, in ms since the Unix epoch.
+pub(crate) struct Outcomes {
+    /// Start of the interval, in ms since the Unix epoch.
     pub(crate) at_ms: i64,
-    /// Time of the transition, in RFC 3339 format.
-    pub(crate) at: String,
-    /// State before the transition.
-    #[schema(value_type = String)]
-    pub(crate) from: &'static str,
-    /// State after the transition.
-    #[schema(value_type = String)]
-    pub(crate) to: &'static str,
-    /// `client`, `new-session`, `reaper`, `admin`, `finished` or `expired`.
-    pub(crate) cause: String,
-    /// Producer id after the transition.
-    pub(crate) producer_id: i64,
-    /// Producer epoch after the transition.
-    pub(crate) producer_epoch: i16,
-    /// Sequence number of the most recent transaction.
-    pub(crate) txn_seq: u64,
-    /// The Kafka client that caused the transition or, if none did, last changed the id.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) client: Option<ClientView>,
-    /// Partitions of the transaction.
-    pub(crate) partitions: Vec<TopicPartitions>,
-    /// Consumer groups of the transaction.
-    pub(crate) groups: Vec<String>,
-    /// True if transitions immediately before this one are missing from the history.
-    pub(crate) gap_before: bool,
+    /// Number of commits.
+    pub(crate) commits: u64,
+    /// Number of aborts.
+    pub(crate) aborts: u64,
 }
 
-impl HistoryEntry {
-    /// A line behind another one of the same id.
-    pub(crate) fn of(line: &HistoryLine, before: Option<&HistoryLine>) -> Self {
-        let partitions = line.partitions.iter().map(|topic| TopicPartitions {
-            topic: topic.topic.clone(),
-            partitions: topic.partitions.clone(),
-        });
-        Self {
-            at_ms: line.ts,
-            at: rfc3339(line.ts),
-            from: line.from.name(),
-            to: line.to.name(),
-            cause: line.cause.clone(),
-            producer_id: line.pid,
-            producer_epoch: line.epoch,
-            txn_seq: line.txn_seq,
-            client: line.client.as_ref().map(|client| ClientView {
-                id: client.id.clone(),
-                address: client.address.clone(),
-                software: client.software.clone(),
-            }),
-            partitions: partitions.collect(),
-            groups: line.groups.clone(),
-            gap_before: is_gap(line, before),
-        }
-    }
-}
-
-/// Leaves each transition once. Complete* is in force before it is written: a crash in between has
-/// it done, and its line written, again.
-pub(crate) fn once(lines: &mut Vec<HistoryLine>) {
-    let step = |line: &HistoryLine| (line.from, line.to, line.pid, line.epoch, line.txn_seq);
-    lines.dedup_by(|line, before| line.from.prepared().is_some() && step(line) == step(before));
-}
-
-/// Whether a line can't follow another one. A new life of an id that had expired is no gap.
-fn is_gap(line: &HistoryLine, before: Option<&HistoryLine>) -> bool {
-    let Some(before) = before else {
-        return line.from != TxnState::Empty;
-    };
-    let reborn = before.cause == "expired" && line.from == TxnState::Empty;
-    before.to != line.from && !reborn
-}
-
-/// A page of the state transitions of a transactional id.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+/// Counts and recent outcomes of all transactions.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "camelCase")]
-pub(crate) struct History {
+pub(crate) struct Summary {
     #[serde(flatten)]
     pub(crate) source: Source,
-    /// The transactional id.
-    pub(crate) transactional_id: String,
-    /// Transitions, oldest first. The first page holds the most recent ones.
-    pub(crate) transitions: Vec<HistoryEntry>,
-    /// True if older transitions exist.
-    pub(crate) truncated: bool,
-    /// Pass as `page_token` to get older transitions. Absent if there are none.
+    /// Number of transactional ids.
+    pub(crate) total: usize,
+    /// Number of ids in each state.
+    pub(crate) by_state: BTreeMap<String, usize>,
+    /// Number of open transactions that are past their timeout.
+    pub(crate) overdue: usize,
+    /// The oldest transaction that is not complete.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) next_page_token: Option<String>,
-    /// Number of unreadable lines and files in the slot's history. A crash can truncate a line.
-    pub(crate) unreadable: usize,
-    /// Number of transitions, of any id, that the broker has failed to record since startup.
-    pub(crate) lost: u64,
+    pub(crate) oldest: Option<Transaction>,
+    /// Length of each interval of `outcomes`, in ms.
+    pub(crate) interval_ms: i64,
+    /// The last five minutes, oldest first. The last interval is still in progress.
+    pub(crate) outcomes: Vec<Outcomes>,
+    /// Slots whose ids are missing from the counts.
+    pub(crate) missing_slots: Vec<SlotGapView>,
 }

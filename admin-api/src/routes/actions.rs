@@ -51,7 +51,7 @@ pub(crate) struct RunRequest {
 ///
 /// The effect is the same as a timeout: the broker fences the producer, writes abort markers and
 /// discards the staged offsets. To abort a hanging transaction, which the coordinator does not
-/// know, run `fencepost txn abort` on the partition.
+/// know, use the abort route of its partition.
 #[utoipa::path(
     post,
     path = "/api/v1/transactions/{id}/abort",
@@ -113,7 +113,7 @@ impl Abort {
     async fn audited(&self, app: &App, mut act: Act) -> Result<AbortOutcome, Problem> {
         let done = self.done(app, &mut act).await;
         let (effect, status, outcome) = match &done {
-            Ok(done) => (Effect::Changed, 200, done.outcome.to_owned()),
+            Ok(done) => (Effect::Changed, 200, done.outcome.clone()),
             Err(problem) => {
                 let status = problem.status();
                 // The coordinator was asked, and can't say.
@@ -162,7 +162,7 @@ impl Abort {
         Ok(AbortOutcome {
             source,
             dry_run: self.dry_run,
-            outcome,
+            outcome: outcome.to_owned(),
             plan,
             before,
             after,

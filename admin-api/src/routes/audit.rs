@@ -18,7 +18,8 @@ use crate::{App, Problem};
     path = "/api/v1/audit",
     tag = "audit",
     params(
-        ("page_size" = Option<usize>, Query, description = "Page size, 1 to 1000. Default 100."),
+        ("page_size" = Option<usize>, Query, minimum = 1, maximum = 1000,
+            description = "Page size, 1 to 1000. Default 100."),
         ("page_token" = Option<String>, Query, description = "The previous `nextPageToken`.")
     ),
     responses(

@@ -1,11 +1,12 @@
-//! The brokers of the cluster, and what they own.
+//! The brokers of the cluster: what they own, their health, and their configuration.
 
 use axum::Json;
 use axum::extract::State;
 use axum::http::Uri;
 
-use super::Answer;
-use crate::model::{Cluster, Source};
+use super::{Answer, faults};
+use crate::model::{BrokerHealth, CheckResult, Cluster, ClusterHealth, Config, Source};
+use crate::peers::Query;
 use crate::query::Params;
 use crate::{App, Problem};
 
@@ -16,7 +17,7 @@ use crate::{App, Problem};
     tag = "cluster",
     responses(
         (status = 200, body = Cluster),
-        (status = 400, body = Problem, content_type = "application/problem+json")
+        (status = 404, body = Problem, content_type = "application/problem+json")
     )
 )]
 pub(crate) async fn cluster(State(app): State<App>, uri: Uri) -> Answer<Cluster> {
@@ -24,4 +25,57 @@ pub(crate) async fn cluster(State(app): State<App>, uri: Uri) -> Answer<Cluster>
     let views = app.txns.cluster();
     let views = views.ok_or_else(|| Problem::no_such("this broker is not part of a cluster"))?;
     Ok(Json(Cluster::of(Source::file(&*app.txns), views)))
+}
+
+pub(crate) fn own_health(app: &App) -> BrokerHealth {
+    let problems = app.views.checks().into_iter().filter_map(|check| {
+        Some(CheckResult {
+            name: check.name.to_owned(),
+            failed: check.failed.is_some(),
+            reason: check.failed.or(check.degraded)?,
+        })
+    });
+    BrokerHealth {
+        broker: app.txns.broker(),
+        problems: problems.collect(),
+        faults: faults::active(app),
+    }
+}
+
+/// Get the failed readiness checks and the active faults of every live broker.
+#[utoipa::path(
+    get,
+    path = "/api/v1/health",
+    tag = "cluster",
+    responses(
+        (status = 200, body = ClusterHealth)
+    )
+)]
+pub(crate) async fn health(State(app): State<App>, uri: Uri) -> Answer<ClusterHealth> {
+    Params::read(&uri, &[])?;
+    let (mut brokers, missing_brokers) = app.ask_others(Query::Health).await;
+    brokers.push(own_health(&app));
+    brokers.sort_by_key(|it| it.broker);
+    Ok(Json(ClusterHealth {
+        source: Source::owner(&*app.txns),
+        brokers,
+        missing_brokers,
+    }))
+}
+
+/// Get the configuration of the responding broker, without secrets.
+#[utoipa::path(
+    get,
+    path = "/api/v1/config",
+    tag = "cluster",
+    responses(
+        (status = 200, body = Config)
+    )
+)]
+pub(crate) async fn config(State(app): State<App>, uri: Uri) -> Answer<Config> {
+    Params::read(&uri, &[])?;
+    Ok(Json(Config {
+        source: Source::owner(&*app.txns),
+        configs: app.txns.data().config(),
+    }))
 }

@@ -8,7 +8,9 @@ use axum::http::header::ETAG;
 use axum::http::{HeaderValue, Uri};
 use axum::response::{IntoResponse, Response};
 use coordinator::machine::txn::{Shown, TxnEntry, shown};
+use coordinator::volume::format::{Extra, TxnEntryFile};
 
+use super::offsets::staged_offsets;
 use crate::model::{
     MissingPartition, PartitionState, Source, StagedGroup, Transaction, TransactionDetail,
 };
@@ -19,6 +21,7 @@ use crate::{App, Problem};
 
 /// Partitions of a transaction that are looked at.
 const PARTITIONS_SHOWN_MAX: usize = 1000;
+const STAGED_SHOWN_MAX: usize = 100;
 
 type States = (Vec<PartitionState>, Vec<MissingPartition>);
 
@@ -72,6 +75,7 @@ pub(crate) async fn one(
         partition_states,
         partitions_missing,
         staged: groups_of(&app, &shown).await,
+        slot_entry: serde_json::json!(TxnEntryFile::of(&entry, &Extra::new())),
     };
     let mut answer = Json(detail).into_response();
     if let Some(etag) = etag {
@@ -102,15 +106,20 @@ async fn groups_of(app: &App, txn: &Shown) -> Vec<StagedGroup> {
 /// What a producer has staged in groups, as far as this broker coordinates them.
 pub(crate) fn staged(views: &dyn TxnViews, groups: Vec<String>, pid: i64) -> Vec<StagedGroup> {
     let one = |group: String| {
+        let mut pending = Vec::new();
         let offsets = views.group(&group).map(|table| {
             let mut staged = table.iter().flat_map(|table| table.staged());
             let txn = staged.find(|(other, _)| other.0 == pid);
-            txn.map_or(0, |(_, txn)| txn.offsets.values().map(BTreeMap::len).sum())
+            txn.map_or(0, |(_, txn)| {
+                pending.extend(staged_offsets(txn).take(STAGED_SHOWN_MAX));
+                txn.offsets.values().map(BTreeMap::len).sum()
+            })
         });
         StagedGroup {
             group,
             offsets: offsets.ok(),
             reason: offsets.err().map(|error| error.to_string()),
+            pending,
         }
     };
     groups.into_iter().map(one).collect()

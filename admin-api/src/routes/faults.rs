@@ -86,13 +86,17 @@ fn enabled(app: &App) -> Result<(), Problem> {
 pub(crate) async fn list(State(app): State<App>, uri: Uri) -> Answer<FaultList> {
     enabled(&app)?;
     Params::read(&uri, &[])?;
+    Ok(Json(FaultList {
+        source: Source::owner(&*app.txns),
+        faults: active(&app),
+    }))
+}
+
+pub(crate) fn active(app: &App) -> Vec<Fault> {
     let mut faults: Vec<Fault> = app.txns.holds().into_iter().map(Fault::from).collect();
     faults.extend(app.txns.faults().into_iter().flat_map(Faults::list));
     faults.sort_by_key(|fault| fault.id);
-    Ok(Json(FaultList {
-        source: Source::owner(&*app.txns),
-        faults,
-    }))
+    faults
 }
 
 /// Inject a fault.
@@ -103,6 +107,9 @@ pub(crate) async fn list(State(app): State<App>, uri: Uri) -> Answer<FaultList> 
     request_body = FaultRequest,
     responses(
         (status = 201, body = Fault),
+        (status = 409, body = Problem, content_type = "application/problem+json"),
+        (status = 413, body = Problem, content_type = "application/problem+json"),
+        (status = 415, body = Problem, content_type = "application/problem+json"),
         (status = 400, body = Problem, content_type = "application/problem+json"),
         (status = 404, body = Problem, content_type = "application/problem+json",
             description = "The broker was started without `--enable-faults`.")

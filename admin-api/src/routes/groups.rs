@@ -1,130 +1,257 @@
-//! The offsets of a group, staged ones too.
+//! Consumer groups and their members.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use axum::Json;
 use axum::extract::State;
 use axum::http::Uri;
 use axum::response::Response;
+use coordinator::machine::group::classic::{Described, DescribedMember};
 use coordinator::machine::group::offsets::OffsetTable;
+use serde::{Deserialize, Serialize};
 
-use super::detail::elsewhere;
-use crate::model::{GroupOffset, GroupOffsets, PendingOffset, PendingTxn, Source};
+use super::Answer;
+use super::offsets::lag;
+use crate::data::Ends;
+use crate::model::{
+    GroupDetail, GroupList, GroupMember, GroupSummary, LedPartition, Source, TopicPartitions,
+};
+use crate::peers::Query;
 use crate::query::{Key, Page, Params, Segments, listed};
 use crate::{App, Problem};
 
-/// Transactions of a group whose staged offsets are looked at.
-const PENDING_SHOWN_MAX: usize = 1000;
+const FILTERS: [&str; 4] = ["id_contains", "topic", "page_size", "page_token"];
+const MEMBERS_MAX: usize = 1000;
+const TOPICS_MAX: usize = 100;
 
-/// Get a consumer group's committed offsets, lag and staged offsets.
+/// A group that this broker coordinates.
+pub(crate) struct Group {
+    pub(crate) id: String,
+    pub(crate) described: Described,
+    table: Arc<OffsetTable>,
+}
+
+impl Group {
+    fn read(app: &App, id: &str) -> Result<Self, Problem> {
+        let described = app.txns.data().groups().map(|groups| groups.describe(id));
+        let described = described.transpose().map_err(Problem::group)?.flatten();
+        let both = described.zip(app.txns.group(id).map_err(Problem::group)?);
+        let missing = || Problem::no_such(format!("group {id:?} does not exist"));
+        let (described, table) = both.ok_or_else(missing)?;
+        Ok(Self {
+            id: id.to_owned(),
+            described,
+            table,
+        })
+    }
+
+    /// The groups whose id is wanted, except those that cannot be read.
+    pub(crate) fn all(app: &App, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<Self>, Problem> {
+        let Some(groups) = app.txns.data().groups() else {
+            return Ok(Vec::new());
+        };
+        let listed = groups.list().map_err(Problem::group)?;
+        let wanted = listed.iter().filter(|it| is_wanted(&it.group));
+        Ok(wanted
+            .filter_map(|it| Self::read(app, &it.group).ok())
+            .collect())
+    }
+
+    /// Topic, partition and committed offset.
+    pub(crate) fn committed(&self) -> impl Iterator<Item = (&str, i32, i64)> {
+        self.table
+            .committed()
+            .iter()
+            .flat_map(|(topic, partitions)| {
+                partitions
+                    .iter()
+                    .map(move |(n, it)| (&**topic, *n, it.offset))
+            })
+    }
+
+    /// Producer id, topic and partition of each staged offset.
+    pub(crate) fn staged(&self) -> impl Iterator<Item = (i64, &str, i32)> {
+        self.table.staged().iter().flat_map(|(pid, txn)| {
+            let topics = txn.offsets.iter();
+            topics.flat_map(move |(topic, all)| all.keys().map(move |n| (pid.0, &**topic, *n)))
+        })
+    }
+
+    pub(crate) fn topics(&self) -> impl Iterator<Item = String> {
+        self.table.committed().keys().map(ToString::to_string)
+    }
+
+    fn assignment(&self, member: &DescribedMember) -> BTreeMap<String, Vec<i32>> {
+        match self.described.protocol_type.as_deref() {
+            Some("consumer") => member.partitions(),
+            _ => BTreeMap::new(),
+        }
+    }
+
+    fn summary(&self, app: &App, ends: &Ends) -> GroupSummary {
+        let sum = |end: fn(&LedPartition) -> i64| {
+            let mut committed = self.committed().peekable();
+            committed.peek()?;
+            committed.try_fold(0_i64, |sum, (topic, n, offset)| {
+                Some(sum.saturating_add(lag(offset, end(ends.get(topic, n)?))))
+            })
+        };
+        let protocol_type = self.described.protocol_type.as_deref();
+        GroupSummary {
+            group: self.id.clone(),
+            coordinator: app.txns.broker(),
+            state: self.described.state.name().to_owned(),
+            protocol_type: protocol_type.unwrap_or_default().to_owned(),
+            member_count: self.described.members.len(),
+            topics: self.topics().take(TOPICS_MAX).collect(),
+            lag: sum(|it| it.high_watermark),
+            lag_to_last_stable: sum(|it| it.last_stable_offset),
+            pending_count: self.table.staged().len(),
+        }
+    }
+
+    fn reads(&self, topic: &str) -> bool {
+        let is_assigned = |it| self.assignment(it).contains_key(topic);
+        self.table.committed().contains_key(topic) || self.described.members.iter().any(is_assigned)
+    }
+}
+
+/// A group that consumes some of the wanted partitions.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Reader {
+    pub(crate) group: String,
+    pub(crate) members: usize,
+    /// Committed offsets, and -1 for an assigned partition without one.
+    pub(crate) offsets: BTreeMap<String, BTreeMap<i32, i64>>,
+}
+
+pub(crate) fn readers(
+    app: &App,
+    wanted: &BTreeMap<String, BTreeSet<i32>>,
+) -> Result<Vec<Reader>, Problem> {
+    let reader = |group: Group| {
+        let mut offsets: BTreeMap<String, BTreeMap<_, _>> = BTreeMap::new();
+        let mut note = |topic: &str, partition, offset| {
+            if wanted.get(topic).is_some_and(|it| it.contains(&partition)) {
+                (offsets.entry(topic.to_owned()).or_default()).insert(partition, offset);
+            }
+        };
+        let members = &group.described.members;
+        for (topic, partitions) in members.iter().flat_map(|it| group.assignment(it)) {
+            for n in partitions {
+                note(&topic, n, -1);
+            }
+        }
+        (group.committed()).for_each(|(topic, n, offset)| note(topic, n, offset));
+        (!offsets.is_empty()).then(|| Reader {
+            group: group.id.clone(),
+            members: members.len(),
+            offsets,
+        })
+    };
+    let groups = Group::all(app, |_| true)?;
+    Ok(groups.into_iter().filter_map(reader).collect())
+}
+
+/// This broker's part of the list.
+pub(crate) async fn own(app: &App, uri: Uri) -> Result<GroupList, Problem> {
+    let select = move |app: &App| {
+        let params = Params::read(&uri, &FILTERS)?;
+        let (part, topic) = (params.one("id_contains")?, params.one("topic")?);
+        let mut page = Page::new(params.page("id")?);
+        for group in Group::all(app, |id| part.is_none_or(|part| id.contains(part)))? {
+            if topic.is_none_or(|topic| group.reads(topic)) {
+                page.offer(Key(0, group.id.clone()), || group);
+            }
+        }
+        Ok::<_, Problem>((page.matched, page.take("id")))
+    };
+    let (matched, (groups, next_page_token)) = app.beside(select).await??;
+    let ends = Ends::of(app, groups.iter().flat_map(Group::topics).collect()).await?;
+    app.beside(move |app| GroupList {
+        source: Source::owner(&*app.txns),
+        matched,
+        groups: groups.iter().map(|it| it.summary(app, &ends)).collect(),
+        next_page_token,
+        missing_brokers: Vec::new(),
+    })
+    .await
+}
+
+/// List consumer groups with their lag.
 #[utoipa::path(
     get,
-    path = "/api/v1/groups/{group}/offsets",
+    path = "/api/v1/groups",
     tag = "groups",
     params(
-        ("group" = String, Path, description = "Group id, percent-encoded."),
-        ("topic" = Option<String>, Query, description = "Only offsets of this topic."),
-        ("page_size" = Option<usize>, Query, description = "Page size, 1 to 1000. Default 100."),
+        ("id_contains" = Option<String>, Query, description = "Substring of the group id."),
+        ("topic" = Option<String>, Query, description = "Only groups that consume this topic."),
+        ("page_size" = Option<usize>, Query, minimum = 1, maximum = 1000,
+            description = "Page size, 1 to 1000. Default 100."),
         ("page_token" = Option<String>, Query, description = "The previous `nextPageToken`.")
     ),
     responses(
-        (status = 200, body = GroupOffsets),
-        (status = 404, body = Problem, content_type = "application/problem+json"),
-        (status = 503, body = Problem, content_type = "application/problem+json")
+        (status = 200, body = GroupList)
     )
 )]
-pub(crate) async fn offsets(
+pub(crate) async fn list(State(app): State<App>, uri: Uri) -> Result<Response, Problem> {
+    let mut list = own(&app, uri.clone()).await?;
+    let (parts, missing) = app
+        .ask_others::<GroupList>(Query::Groups(uri.to_string()))
+        .await;
+    let mut page = Page::new(Params::read(&uri, &FILTERS)?.page("id")?);
+    let key = |it: &GroupSummary| Key(0, it.group.clone());
+    page.add(list.groups, list.next_page_token.is_some(), key);
+    for part in parts {
+        list.matched += part.matched;
+        page.add(part.groups, part.next_page_token.is_some(), key);
+    }
+    (list.groups, list.next_page_token) = page.take("id");
+    list.missing_brokers = missing;
+    Ok(listed(&uri, list.next_page_token.as_ref(), &list))
+}
+
+/// Get a consumer group and its members.
+#[utoipa::path(
+    get,
+    path = "/api/v1/groups/{group}",
+    tag = "groups",
+    params(
+        ("group" = String, Path, description = "Group id, percent-encoded.")
+    ),
+    responses(
+        (status = 200, body = GroupDetail),
+        (status = 404, body = Problem, content_type = "application/problem+json")
+    )
+)]
+pub(crate) async fn one(
     State(app): State<App>,
-    Segments(group): Segments<String>,
+    Segments(id): Segments<String>,
     uri: Uri,
-) -> Result<Response, Problem> {
-    let asked = uri.clone();
-    let mut page = app.beside(move |app| page(app, group, &asked)).await??;
-    let key = |one: &GroupOffset| (one.topic.clone(), one.partition);
-    let unknown = page.offsets.iter().filter(|one| one.lag.is_none());
-    let theirs = elsewhere(&app, unknown.map(key).collect(), -1).await;
-    for one in &mut page.offsets {
-        if let Some(state) = theirs.get(&key(one)) {
-            one.lag = Some(lag(one.offset, state.high_watermark));
-            one.lag_to_last_stable = Some(lag(one.offset, state.last_stable_offset));
-        }
-    }
-    Ok(listed(&uri, page.next_page_token.as_ref(), &page))
-}
-
-fn lag(offset: i64, end: i64) -> i64 {
-    end.saturating_sub(offset).max(0)
-}
-
-fn page(app: &App, group: String, uri: &Uri) -> Result<GroupOffsets, Problem> {
-    let params = Params::read(uri, &["topic", "page_size", "page_token"])?;
-    let wanted = params.one("topic")?;
-    let is_wanted = |topic: &str| wanted.is_none_or(|wanted| wanted == topic);
-    let mut page = Page::new(params.page("name")?);
-    let table = app.txns.group(&group).map_err(Problem::group)?;
-    let table = table.ok_or_else(|| Problem::no_such(format!("group {group:?} does not exist")))?;
-    let topics = table.committed().iter();
-    for (topic, partitions) in topics.filter(|(topic, _)| is_wanted(topic)) {
-        for (partition, committed) in partitions {
-            // No legal name of a topic has a space.
-            let key = Key(0, format!("{topic} {partition:010}"));
-            page.offer(key, || {
-                let bounds = app.txns.bounds(topic, *partition);
-                let lag = |end| lag(committed.offset, end);
-                GroupOffset {
-                    topic: topic.to_string(),
-                    partition: *partition,
-                    offset: committed.offset,
-                    leader_epoch: committed.leader_epoch,
-                    metadata: committed.metadata.to_string(),
-                    commit_ms: committed.commit_ms,
-                    lag: bounds.map(|bounds| lag(bounds.high_watermark)),
-                    lag_to_last_stable: bounds.map(|bounds| lag(bounds.last_stable)),
-                    pending: is_pending(&table, topic, *partition),
-                }
-            });
-        }
-    }
-    let matched = page.matched;
-    let (offsets, next_page_token) = page.take("name");
-    Ok(GroupOffsets {
-        source: Source::owner(&*app.txns),
-        pending_count: table.staged().len(),
-        pending: pending(&table, &is_wanted),
-        group,
-        matched,
-        offsets,
-        next_page_token,
+) -> Answer<GroupDetail> {
+    Params::read(&uri, &[])?;
+    let group = Group::read(&app, &id)?;
+    let ends = Ends::of(&app, group.topics().collect()).await?;
+    app.beside(move |app| {
+        let members = group.described.members.iter().take(MEMBERS_MAX).map(|it| {
+            let assignment = group.assignment(it).into_iter();
+            let assignment =
+                assignment.map(|(topic, partitions)| TopicPartitions { topic, partitions });
+            GroupMember {
+                member_id: it.member_id.as_str().to_owned(),
+                instance_id: it.instance_id.as_deref().map(str::to_owned),
+                client_id: it.client_id.to_string(),
+                host: it.client_host.trim_start_matches('/').to_owned(),
+                assignment: assignment.collect(),
+            }
+        });
+        Json(GroupDetail {
+            source: Source::owner(&*app.txns),
+            summary: group.summary(app, &ends),
+            protocol: group.described.protocol_name.as_deref().map(str::to_owned),
+            members: members.collect(),
+        })
     })
-}
-
-fn is_pending(table: &OffsetTable, topic: &str, partition: i32) -> bool {
-    let staged = table.staged().values();
-    staged.into_iter().any(|txn| {
-        let partitions = txn.offsets.get(topic);
-        partitions.is_some_and(|partitions| partitions.contains_key(&partition))
-    })
-}
-
-fn pending(table: &OffsetTable, is_wanted: &dyn Fn(&str) -> bool) -> Vec<PendingTxn> {
-    let mut pending = Vec::new();
-    for (pid, txn) in table.staged().iter().take(PENDING_SHOWN_MAX) {
-        let mut offsets = Vec::new();
-        for (topic, partitions) in txn.offsets.iter().filter(|(topic, _)| is_wanted(topic)) {
-            offsets.extend(partitions.iter().map(|(partition, staged)| PendingOffset {
-                topic: topic.to_string(),
-                partition: *partition,
-                offset: staged.offset,
-                leader_epoch: staged.leader_epoch,
-                metadata: staged.metadata.to_string(),
-            }));
-        }
-        if !offsets.is_empty() {
-            pending.push(PendingTxn {
-                producer_id: pid.0,
-                producer_epoch: txn.producer_epoch.0,
-                transactional_id: txn.transactional_id.clone(),
-                txn_seq: txn.txn_seq,
-                offsets,
-            });
-        }
-    }
-    pending
+    .await
 }

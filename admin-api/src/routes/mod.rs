@@ -2,19 +2,26 @@
 
 pub(crate) mod actions;
 pub(crate) mod audit;
-mod cluster;
+pub(crate) mod cluster;
 pub(crate) mod detail;
+pub(crate) mod events;
 pub(crate) mod faults;
 pub(crate) mod groups;
+pub(crate) mod offsets;
 pub(crate) mod partitions;
-pub(crate) mod shared;
+mod shared;
+mod stuck;
+pub(crate) mod summary;
+pub(crate) mod timeline;
+mod topics;
 pub(crate) mod transactions;
 
 use axum::extract::State;
 use axum::http::Uri;
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
-use utoipa::openapi::{Info, License, OpenApi};
+use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityRequirement, SecurityScheme};
+use utoipa::openapi::{Content, Info, License, OpenApi, Ref, ResponseBuilder};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -39,7 +46,21 @@ fn documented() -> (Router<App>, OpenApi) {
         .routes(routes!(shared::marker_queue))
         .routes(routes!(shared::fences))
         .routes(routes!(shared::producer_ids))
-        .routes(routes!(groups::offsets))
+        .routes(routes!(timeline::timeline))
+        .routes(routes!(events::events))
+        .routes(routes!(summary::summary))
+        .routes(routes!(stuck::stuck))
+        .routes(routes!(stuck::hanging))
+        .routes(routes!(stuck::abort))
+        .routes(routes!(topics::list))
+        .routes(routes!(topics::one))
+        .routes(routes!(partitions::aborted))
+        .routes(routes!(partitions::records))
+        .routes(routes!(groups::list))
+        .routes(routes!(groups::one))
+        .routes(routes!(offsets::offsets))
+        .routes(routes!(cluster::health))
+        .routes(routes!(cluster::config))
         .routes(routes!(actions::reaper_run))
         .routes(routes!(actions::reconcile_run))
         .routes(routes!(faults::list, faults::add))
@@ -48,7 +69,39 @@ fn documented() -> (Router<App>, OpenApi) {
         .routes(routes!(cluster::cluster))
         .split_for_parts();
     document.info = info;
+    add_common(&mut document);
     (router, document)
+}
+
+/// Adds the token, and the errors that every route can return.
+fn add_common(document: &mut OpenApi) {
+    let bearer = SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer));
+    (document.components.get_or_insert_default()).add_security_scheme("token", bearer);
+    let token = SecurityRequirement::new("token", [""; 0]);
+    document.security = Some(vec![SecurityRequirement::default(), token]);
+    let paths = document.paths.paths.values_mut();
+    for operation in paths
+        .flat_map(|it| [&mut it.get, &mut it.post, &mut it.delete])
+        .flatten()
+    {
+        for (status, description) in [
+            ("400", "A parameter is unknown or invalid."),
+            ("401", "The token is missing or invalid."),
+            (
+                "403",
+                "The request comes from another site, or names a foreign host.",
+            ),
+            ("503", "The broker cannot respond now."),
+        ] {
+            let problem = Content::new(Some(Ref::from_schema_name("Problem")));
+            let response = ResponseBuilder::new().description(description);
+            let response = response.content("application/problem+json", problem);
+            let responses = &mut operation.responses.responses;
+            responses
+                .entry(status.to_owned())
+                .or_insert(response.into());
+        }
+    }
 }
 
 /// The routes of the API.

@@ -1,15 +1,20 @@
-//! A partition: why its end is not seen, and who wrote to it.
+//! A partition: its last stable offset, producers, aborted transactions and records.
 
-use axum::Json;
 use axum::extract::State;
 use axum::http::Uri;
 use axum::response::Response;
+use axum::{Extension, Json};
 
 use super::Answer;
-use crate::explain::{Looked, explain};
-use crate::model::{LsoView, Producer, Producers, Source};
+use crate::explain::explain;
+use crate::forward::HidesContents;
+use crate::model::{AbortedList, AbortedRange, LsoView, Producer, Producers, RecordList, Source};
 use crate::query::{Key, Page, Params, Segments, listed};
 use crate::{App, Problem};
+
+pub(crate) const SHOWS_CONTENTS: &str = "admin.record.contents.enable";
+const RECORDS_DEFAULT: usize = 50;
+const RECORDS_MAX: usize = 500;
 
 /// Get a partition's last stable offset and the transaction that holds it back.
 #[utoipa::path(
@@ -32,9 +37,7 @@ pub(crate) async fn lso(
     uri: Uri,
 ) -> Answer<LsoView> {
     Params::read(&uri, &[])?;
-    let look = move |app: &App| Looked::at(&*app.txns, &topic, partition);
-    let explained = explain(&app, vec![app.beside(look).await??]).await?.pop();
-    explained.map(Json).ok_or_else(Problem::not_found)
+    explain(&app, topic, partition).await.map(Json)
 }
 
 /// List a partition's producers and their deduplication windows.
@@ -45,9 +48,10 @@ pub(crate) async fn lso(
     params(
         ("topic" = String, Path, description = "Topic name."),
         ("partition" = i32, Path, description = "Partition number."),
-        ("producer_id" = Option<i64>, Query, description = "Only this producer."),
+        ("producer_id" = Option<u64>, Query, description = "Only this producer."),
         ("open" = Option<bool>, Query, description = "Only producers with an open transaction."),
-        ("page_size" = Option<usize>, Query, description = "Page size, 1 to 1000. Default 100."),
+        ("page_size" = Option<usize>, Query, minimum = 1, maximum = 1000,
+            description = "Page size, 1 to 1000. Default 100."),
         ("page_token" = Option<String>, Query, description = "The previous `nextPageToken`.")
     ),
     responses(
@@ -91,4 +95,139 @@ pub(crate) async fn producers(
         Ok(listed(&uri, producers.next_page_token.as_ref(), &producers))
     })
     .await?
+}
+
+/// List the aborted transactions that a partition still holds.
+#[utoipa::path(
+    get,
+    path = "/api/v1/topics/{topic}/partitions/{partition}/aborted",
+    tag = "partitions",
+    params(
+        ("topic" = String, Path, description = "Topic name."),
+        ("partition" = i32, Path, description = "Partition number."),
+        ("from" = Option<u64>, Query, description = "Only those that end at or after this offset."),
+        ("to" = Option<u64>, Query, description = "Only those that start before this offset."),
+        ("page_size" = Option<usize>, Query, minimum = 1, maximum = 1000,
+            description = "Page size, 1 to 1000. Default 100."),
+        ("page_token" = Option<String>, Query, description = "The previous `nextPageToken`.")
+    ),
+    responses(
+        (status = 200, body = AbortedList),
+        (status = 404, body = Problem, content_type = "application/problem+json")
+    )
+)]
+pub(crate) async fn aborted(
+    State(app): State<App>,
+    Segments((topic, partition)): Segments<(String, i32)>,
+    uri: Uri,
+) -> Result<Response, Problem> {
+    let params = Params::read(&uri, &["from", "to", "page_size", "page_token"])?;
+    let from = params.number("from")?.unwrap_or(0);
+    let to = params.number("to")?.unwrap_or(i64::MAX);
+    let mut page = Page::new(params.page("offset")?);
+    app.beside(move |app| {
+        let mut found = Vec::new();
+        app.txns.partition(&topic, partition, &mut |producers| {
+            let all = producers.all_aborted();
+            let later = &all[all.partition_point(|it| it.last_offset < from)..];
+            found.extend(later.iter().filter(|it| it.first_offset < to).copied());
+        })?;
+        for txn in found {
+            page.offer(Key(txn.last_offset, String::new()), || AbortedRange {
+                producer_id: txn.producer_id.0,
+                first_offset: txn.first_offset,
+                last_offset: txn.last_offset,
+            });
+        }
+        let (matched, (aborted, next_page_token)) = (page.matched, page.take("offset"));
+        let list = AbortedList {
+            source: Source::owner(&*app.txns),
+            matched,
+            aborted,
+            next_page_token,
+        };
+        Ok(listed(&uri, list.next_page_token.as_ref(), &list))
+    })
+    .await?
+}
+
+/// Read records, each labelled as committed, aborted, open or marker.
+///
+/// Keys and values are cut after 1 KiB. A page can have fewer than `limit` records, or none, before
+/// the end; continue until `nextOffset` is absent.
+#[utoipa::path(
+    get,
+    path = "/api/v1/topics/{topic}/partitions/{partition}/records",
+    tag = "partitions",
+    params(
+        ("topic" = String, Path, description = "Topic name."),
+        ("partition" = i32, Path, description = "Partition number."),
+        ("offset" = Option<u64>, Query, description = "First offset. Default: the log start."),
+        ("limit" = Option<usize>, Query, minimum = 1, maximum = 500,
+            description = "Most records, 1 to 500. Default 50."),
+        ("isolation" = Option<String>, Query, pattern = "^read_(un)?committed$",
+            description = "`read_uncommitted` (default) shows everything. `read_committed` shows \
+                           only committed records before the last stable offset.")
+    ),
+    responses(
+        (status = 200, body = RecordList),
+        (status = 404, body = Problem, content_type = "application/problem+json")
+    )
+)]
+pub(crate) async fn records(
+    State(app): State<App>,
+    Segments((topic, partition)): Segments<(String, i32)>,
+    hides: Option<Extension<HidesContents>>,
+    uri: Uri,
+) -> Answer<RecordList> {
+    let params = Params::read(&uri, &["offset", "limit", "isolation"])?;
+    let offset: i64 = params.number("offset")?.unwrap_or(0);
+    let limit = params.number("limit")?.unwrap_or(RECORDS_DEFAULT);
+    if !(1..=RECORDS_MAX).contains(&limit) {
+        return Err(Problem::invalid("limit", "must be between 1 and 500"));
+    }
+    let only_committed = match params.one("isolation")? {
+        None | Some("read_uncommitted") => false,
+        Some("read_committed") => true,
+        Some(_) => {
+            let why = "must be read_committed or read_uncommitted";
+            return Err(Problem::invalid("isolation", why));
+        }
+    };
+    let view = app.txns.partition(&topic, partition, &mut |_| ())?;
+    let end = if only_committed {
+        view.last_stable
+    } else {
+        view.high_watermark
+    };
+    let (mut records, mut next) = (Vec::new(), offset.max(view.log_start));
+    // `read_committed` may skip all that one read returns.
+    for _ in 0..4 {
+        let wanted = if only_committed { RECORDS_MAX } else { limit };
+        let read = app
+            .txns
+            .data()
+            .records((&topic, partition), next..end, wanted);
+        let (mut more, after) = read.await?;
+        more.retain(|it| !only_committed || it.status == "committed");
+        records.extend(more);
+        next = records.get(limit).map_or(after, |it| it.offset);
+        if !only_committed || records.len() >= limit {
+            break;
+        }
+    }
+    records.truncate(limit);
+    let contents_hidden = hides.is_some() || !app.enables(SHOWS_CONTENTS);
+    for record in &mut records {
+        record.contents.take_if(|_| contents_hidden);
+    }
+    Ok(Json(RecordList {
+        source: Source::owner(&*app.txns),
+        log_start_offset: view.log_start,
+        last_stable_offset: view.last_stable,
+        high_watermark: view.high_watermark,
+        contents_hidden,
+        records,
+        next_offset: (next < end).then_some(next),
+    }))
 }

@@ -18,8 +18,9 @@ use crate::{App, Problem};
     path = "/api/v1/marker-queue",
     tag = "files",
     params(
-        ("broker" = Option<i32>, Query, description = "Only entries queued for this broker."),
-        ("page_size" = Option<usize>, Query, description = "Page size, 1 to 1000. Default 100."),
+        ("broker" = Option<u32>, Query, description = "Only entries queued for this broker."),
+        ("page_size" = Option<usize>, Query, minimum = 1, maximum = 1000,
+            description = "Page size, 1 to 1000. Default 100."),
         ("page_token" = Option<String>, Query, description = "The previous `nextPageToken`.")
     ),
     responses(
@@ -66,9 +67,10 @@ pub(crate) async fn marker_queue(State(app): State<App>, uri: Uri) -> Result<Res
     path = "/api/v1/fences",
     tag = "files",
     params(
-        ("broker" = Option<i32>, Query, description = "Only fences published by this broker."),
-        ("producer_id" = Option<i64>, Query, description = "Only this producer."),
-        ("page_size" = Option<usize>, Query, description = "Page size, 1 to 1000. Default 100."),
+        ("broker" = Option<u32>, Query, description = "Only fences published by this broker."),
+        ("producer_id" = Option<u64>, Query, description = "Only this producer."),
+        ("page_size" = Option<usize>, Query, minimum = 1, maximum = 1000,
+            description = "Page size, 1 to 1000. Default 100."),
         ("page_token" = Option<String>, Query, description = "The previous `nextPageToken`.")
     ),
     responses(

@@ -10,7 +10,8 @@ use coordinator::volume::format::HistoryLine;
 
 use super::detail::find;
 use crate::model::{
-    History, HistoryEntry, SlotGapView, Source, Transaction, TransactionList, once, shown_state,
+    History, HistoryEntry, SlotGapView, Source, Transaction, TransactionList, is_active, once,
+    shown_state,
 };
 use crate::peers::Query;
 use crate::query::{Key, Page, PageAsk, Params, Segments, listed};
@@ -43,6 +44,8 @@ enum Order {
     Id,
     /// The longest open first; those that never began last.
     Age,
+    /// The most recently changed first.
+    Updated,
 }
 
 impl Order {
@@ -50,29 +53,32 @@ impl Order {
         match self {
             Self::Id => "id",
             Self::Age => "-age",
+            Self::Updated => "-updated",
         }
     }
 
     /// `active_since` is the start of a transaction that has not completed.
-    fn key(self, id: &str, active_since: Option<i64>) -> Key {
-        let rank = match self {
+    fn rank(self, active_since: Option<i64>, updated_ms: i64) -> i64 {
+        match self {
             Self::Id => 0,
             Self::Age => active_since.unwrap_or(i64::MAX),
-        };
-        Key(rank, id.to_owned())
+            Self::Updated => updated_ms.saturating_neg(),
+        }
     }
 
     fn read(params: &Params) -> Result<Self, Problem> {
         match params.one("sort")? {
             None | Some("id") => Ok(Self::Id),
             Some("-age") => Ok(Self::Age),
-            Some(_) => Err(Problem::invalid("sort", "must be id or -age")),
+            Some("-updated") => Ok(Self::Updated),
+            Some(_) => Err(Problem::invalid("sort", "must be id, -age or -updated")),
         }
     }
 }
 
 /// What ids a list has.
-struct Filter {
+pub(super) struct Filter {
+    id: Option<String>,
     states: Vec<TxnState>,
     producers: Vec<i64>,
     pattern: Option<IdPattern>,
@@ -89,8 +95,8 @@ struct Filter {
 }
 
 impl Filter {
-    fn read(uri: &Uri, views: &dyn TxnViews) -> Result<Self, Problem> {
-        let params = Params::read(uri, &FILTERS)?;
+    pub(super) fn read(uri: &Uri, known: &[&str], views: &dyn TxnViews) -> Result<Self, Problem> {
+        let params = Params::read(uri, known)?;
         let text = |name| Ok::<_, Problem>(params.one(name)?.map(str::to_owned));
         let mut states = Vec::new();
         for name in params.all("state") {
@@ -114,6 +120,7 @@ impl Filter {
             ));
         }
         Ok(Self {
+            id: text("transactional_id")?,
             states,
             producers: params.numbers("producer_id")?,
             pattern: pattern.transpose()?,
@@ -130,8 +137,29 @@ impl Filter {
         })
     }
 
+    fn lets_id(&self, id: &str, state: TxnState, pid: i64) -> bool {
+        (self.states.is_empty() || self.states.contains(&state))
+            && (self.producers.is_empty() || self.producers.contains(&pid))
+            && self.id.as_ref().is_none_or(|wanted| wanted == id)
+            && self.pattern.as_ref().is_none_or(|is_like| is_like(id))
+            && self.prefix.as_ref().is_none_or(|it| id.starts_with(it))
+            && self.contains.as_ref().is_none_or(|it| id.contains(it))
+    }
+
+    pub(super) fn lets_transition(&self, line: &HistoryLine) -> bool {
+        let topic_has = |topic: &String| {
+            let numbers = line.partitions.iter().find(|it| it.topic == *topic);
+            numbers.is_some_and(|it| self.partition.is_none_or(|n| it.partitions.contains(&n)))
+        };
+        self.lets_id(&line.transactional_id, line.to, line.pid)
+            && self.topic.as_ref().is_none_or(topic_has)
+            && self
+                .group
+                .as_ref()
+                .is_none_or(|it| line.groups.contains(it))
+    }
+
     fn lets(&self, id: &str, entry: &TxnEntry, now_ms: i64) -> bool {
-        let states = &self.states;
         let is_owed = entry.is_gated().then(|| shown(entry));
         let (pid, partitions, groups) = match &is_owed {
             Some(shown) => (shown.pid, &shown.partitions, &shown.groups),
@@ -142,20 +170,13 @@ impl Filter {
             let number = self.partition;
             numbers.is_some_and(|has| number.is_none_or(|number| has.contains(&number)))
         };
-        let prefix = self.prefix.as_ref();
-        let contains = self.contains.as_ref();
         // An id that never began passes, as with Kafka's duration filter.
         let old = |min: i64| {
             entry
                 .start_ms
                 .is_none_or(|at| now_ms.saturating_sub(at) > min)
         };
-        let pattern = self.pattern.as_ref();
-        (states.is_empty() || states.contains(&shown_state(entry)))
-            && (self.producers.is_empty() || self.producers.contains(&pid.0))
-            && pattern.is_none_or(|is_like| is_like(id))
-            && prefix.is_none_or(|prefix| id.starts_with(prefix.as_str()))
-            && contains.is_none_or(|part| id.contains(part.as_str()))
+        self.lets_id(id, shown_state(entry), pid.0)
             && self.topic.as_ref().is_none_or(topic_has)
             && self
                 .group
@@ -176,10 +197,10 @@ fn select(views: &dyn TxnViews, filter: &Filter) -> TransactionList {
     let gaps = views.visit(&mut |id, entry| {
         if here && filter.lets(id, entry, now_ms) {
             let state = shown_state(entry);
-            *by_state.entry(state.name().to_owned()).or_default() += 1;
-            let is_active = state == TxnState::Ongoing || state.prepared().is_some();
-            let key = filter.order.key(id, entry.start_ms.filter(|_| is_active));
-            page.offer(key, || (id.clone(), entry.clone()));
+            *by_state.entry(state.name()).or_default() += 1;
+            let active_since = entry.start_ms.filter(|_| is_active(state));
+            let rank = filter.order.rank(active_since, entry.last_update_ms);
+            page.offer_named(rank, id, || (id.clone(), entry.clone()));
         }
     });
     let matched = page.matched;
@@ -188,7 +209,10 @@ fn select(views: &dyn TxnViews, filter: &Filter) -> TransactionList {
     let shown = shown.map(|(id, entry)| Transaction::of(views, &source, id, entry));
     TransactionList {
         matched,
-        by_state,
+        by_state: by_state
+            .into_iter()
+            .map(|(state, n)| (state.to_owned(), n))
+            .collect(),
         transactions: shown.collect(),
         next_page_token,
         missing_slots: gaps.into_iter().map(SlotGapView::from).collect(),
@@ -198,12 +222,17 @@ fn select(views: &dyn TxnViews, filter: &Filter) -> TransactionList {
 
 /// This broker's part of the list.
 pub(crate) async fn own(app: &App, uri: Uri) -> Result<TransactionList, Problem> {
-    app.beside(move |app| Ok(select(&*app.txns, &Filter::read(&uri, &*app.txns)?)))
-        .await?
+    app.beside(move |app| {
+        Ok(select(
+            &*app.txns,
+            &Filter::read(&uri, &FILTERS, &*app.txns)?,
+        ))
+    })
+    .await?
 }
 
 /// The list of the whole cluster.
-pub(crate) async fn merged(app: &App, uri: &Uri) -> Result<TransactionList, Problem> {
+async fn merged(app: &App, uri: &Uri) -> Result<TransactionList, Problem> {
     let mut list = own(app, uri.clone()).await?;
     let (parts, _) = app
         .ask_others::<TransactionList>(Query::Transactions(uri.to_string()))
@@ -211,7 +240,10 @@ pub(crate) async fn merged(app: &App, uri: &Uri) -> Result<TransactionList, Prob
     let params = Params::read(uri, &FILTERS)?;
     let order = Order::read(&params)?;
     let mut page = Page::new(params.page(order.name())?);
-    let key = |one: &Transaction| order.key(&one.transactional_id, one.age_ms.and(one.start_ms));
+    let key = |one: &Transaction| {
+        let rank = order.rank(one.age_ms.and(one.start_ms), one.last_update_ms);
+        Key(rank, one.transactional_id.clone())
+    };
     page.add(list.transactions, list.next_page_token.is_some(), key);
     for part in parts {
         list.matched += part.matched;
@@ -235,21 +267,23 @@ pub(crate) async fn merged(app: &App, uri: &Uri) -> Result<TransactionList, Prob
     params(
         ("state" = Option<Vec<String>>, Query,
             description = "State, such as `Ongoing`. Repeatable."),
-        ("producer_id" = Option<Vec<i64>>, Query, description = "Producer id. Repeatable."),
+        ("producer_id" = Option<Vec<u64>>, Query, description = "Producer id. Repeatable."),
         ("id_pattern" = Option<String>, Query,
             description = "Regular expression that must match the whole id."),
         ("id_prefix" = Option<String>, Query, description = "Prefix of the id."),
         ("id_contains" = Option<String>, Query, description = "Substring of the id."),
         ("topic" = Option<String>, Query, description = "A topic in the transaction."),
-        ("partition" = Option<i32>, Query, description = "Partition number. Requires `topic`."),
+        ("partition" = Option<u32>, Query, description = "Partition number. Requires `topic`."),
         ("group" = Option<String>, Query, description = "A consumer group in the transaction."),
-        ("coordinator" = Option<i32>, Query, description = "Id of the coordinating broker."),
+        ("coordinator" = Option<u32>, Query, description = "Id of the coordinating broker."),
         ("min_age_ms" = Option<i64>, Query,
             description = "Only ids whose transaction started more than this many ms ago, and ids \
                            that have no start time. A negative value disables the filter."),
         ("overdue" = Option<bool>, Query, description = "Only transactions past their timeout."),
-        ("sort" = Option<String>, Query, description = "`id` (default) or `-age` (oldest first)."),
-        ("page_size" = Option<usize>, Query, description = "Page size, 1 to 1000. Default 100."),
+        ("sort" = Option<String>, Query, pattern = "^(id|-age|-updated)$",
+            description = "`id` (default), `-age` (oldest first) or `-updated` (latest first)."),
+        ("page_size" = Option<usize>, Query, minimum = 1, maximum = 1000,
+            description = "Page size, 1 to 1000. Default 100."),
         ("page_token" = Option<String>, Query, description = "The previous `nextPageToken`.")
     ),
     responses(
@@ -271,8 +305,9 @@ pub(crate) async fn list(State(app): State<App>, uri: Uri) -> Result<Response, P
     tag = "transactions",
     params(
         ("id" = String, Path, description = "Transactional id, percent-encoded."),
-        ("since" = Option<i64>, Query, description = "Earliest time, in ms since the Unix epoch."),
-        ("limit" = Option<usize>, Query, description = "Page size, 1 to 1000. Default 200."),
+        ("since" = Option<u64>, Query, description = "Earliest time, in ms since the Unix epoch."),
+        ("limit" = Option<usize>, Query, minimum = 1, maximum = 1000,
+            description = "Page size, 1 to 1000. Default 200."),
         ("page_token" = Option<String>, Query, description = "The previous `nextPageToken`.")
     ),
     responses(

@@ -1,5 +1,6 @@
 use axum::body::{Body, to_bytes};
 use axum::http::Request;
+use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use tower::ServiceExt as _;
 
 use super::double::parts;
@@ -72,7 +73,7 @@ async fn a_healthy_process_says_so() {
     let (status, _, body) = ask(false, "GET", "/livez?verbose").await;
     assert_eq!((status, body.as_str()), (200, "[+]workers ok\nlive\n"));
     let (status, content_type, body) = ask(false, "GET", "/metrics").await;
-    assert_eq!((status, body.as_str()), (200, "# EOF\n"));
+    assert!(status == 200 && body.ends_with("# EOF\n"), "{body}");
     assert!(content_type.starts_with("application/openmetrics-text"));
 }
 

@@ -240,8 +240,7 @@ async fn the_last_stable_offset_is_explained() {
         remedy["request"],
         format!("POST {}/abort", path_of_segment(HOSTILE))
     );
-    // It can't be typed safely.
-    assert!(remedy.get("command").is_none());
+    assert!(!remedy["command"].as_str().unwrap().contains(HOSTILE));
     let hanging = ask(3).await;
     assert_eq!(hanging["holder"]["standing"], "hanging");
     assert_eq!(hanging["holder"]["next"]["action"], "nothing");

@@ -1,0 +1,213 @@
+//! The cluster: brokers, ownership, faults and the files that brokers write for each other.
+
+use axum::response::Response;
+use maud::{Markup, html};
+
+use crate::console::frame::{CLUSTER, Page, TRANSACTIONS, show};
+use crate::console::parts::{
+    ago, badge, card, few, group_link, heading, listing, pager, partitions, producer, table,
+    txn_link,
+};
+use crate::console::visit::{Visit, optional, url};
+use crate::console::words::{counted, duration, number, or_dash, ranges};
+use crate::model::{Cluster, ClusterHealth, ClusterMember, Fences, MarkerQueue, ProducerIds};
+
+pub(crate) async fn page(visit: Visit) -> Response {
+    let page = async {
+        let older = visit.query().filter(|it| it.0 == "page_token");
+        let fenced = url("fences", older.chain([("page_size", "20")]));
+        let (cluster, health, queue, fenced, ids) = tokio::try_join!(
+            async { optional(visit.get::<Cluster>("cluster").await) },
+            visit.get::<ClusterHealth>("health"),
+            visit.get::<MarkerQueue>("marker-queue?page_size=50"),
+            visit.get::<Fences>(&fenced),
+            visit.get::<ProducerIds>("producer-ids"),
+        )?;
+        let id = cluster
+            .as_ref()
+            .map(|it| format!("Cluster id {}", it.cluster_id));
+        let body = html! {
+            (heading("Cluster", &id.unwrap_or_default()))
+            @if let Some(cluster) = &cluster { (brokers(cluster, &health)) (ownership(cluster)) }
+            #faults { (faults(&health)) }
+            (marker_queue(&queue))
+            (fences(&visit, &fenced))
+            (id_blocks(&ids))
+        };
+        Ok(Page::live("Cluster", body))
+    };
+    show(&visit, CLUSTER, page).await
+}
+
+fn condition<'a>(member: &'a ClusterMember, health: &ClusterHealth) -> &'a str {
+    let own = health.brokers.iter().find(|it| it.broker == member.broker);
+    match own.map(|it| &it.problems) {
+        _ if member.state != "alive" => &member.state,
+        None => "unreachable",
+        Some(problems) if problems.iter().any(|it| it.failed) => "not ready",
+        Some(problems) if problems.is_empty() => "healthy",
+        Some(_) => "degraded",
+    }
+}
+
+pub(super) fn brokers(cluster: &Cluster, health: &ClusterHealth) -> Markup {
+    let rows = cluster.members.iter().map(|it| {
+        html! {
+            td.nowrap {
+                "Broker " (it.broker)
+                @if it.broker == cluster.controller { " " (badge("controller")) }
+            }
+            td { (badge(condition(it, health))) }
+            td.mono { @for (name, address) in &it.listeners { div { (name) "://" (address) } } }
+            td { (it.version) }
+            td.num { (number(it.partitions)) }
+        }
+    });
+    let headings = [
+        "Broker",
+        "Health",
+        "Listeners",
+        "Version",
+        "#Partitions led",
+    ];
+    listing("Brokers", &headings, rows, "No broker has registered.")
+}
+
+fn ownership(cluster: &Cluster) -> Markup {
+    let rows = cluster.members.iter().map(|it| {
+        html! {
+            td.nowrap { "Broker " (it.broker) }
+            @for owned in [&it.txn_slots, &it.group_slots, &it.shards] {
+                td {
+                    strong { (owned.len()) }
+                    @if !owned.is_empty() { " " span.muted { "(" (ranges(owned)) ")" } }
+                }
+            }
+        }
+    });
+    let headings = ["Owner", "Transaction slots", "Group slots", "Shards"];
+    let body = html! {
+        (table("Ownership", &headings, rows, "Nothing is assigned."))
+        @if !cluster.pending_moves.is_empty() {
+            p.notice.warn { "Waiting for a new owner: " (cluster.pending_moves.join(", ")) }
+        }
+        @for note in &cluster.notes { p.notice.info { (note) } }
+    };
+    card("Ownership", &body)
+}
+
+fn faults(health: &ClusterHealth) -> Markup {
+    let rows = health.brokers.iter().flat_map(|broker| {
+        broker.faults.iter().map(|it| {
+            let rule = serde_json::json!(it.rule);
+            let fields = rule.as_object().into_iter().flatten();
+            html! {
+                td.nowrap { "Broker " (broker.broker) ", fault " (it.id) }
+                td { (badge(&it.rule.kind)) }
+                td.id {
+                    @for (name, value) in fields.filter(|it| it.0 != "kind") {
+                        (name) "=" (value.to_string()) " "
+                    }
+                }
+                td.num { (number(it.fired)) }
+                td { (ago(it.since_ms, health.source.as_of_ms)) }
+            }
+        })
+    });
+    let headings = ["Fault", "Kind", "Rule", "#Fired", "Injected"];
+    listing("Active faults", &headings, rows, "No fault is injected.")
+}
+
+fn marker_queue(queue: &MarkerQueue) -> Markup {
+    let rows = queue.entries.iter().map(|it| {
+        html! {
+            td.nowrap { "Broker " (it.to) }
+            td {
+                @if let Some(id) = &it.transactional_id { (txn_link(id)) }
+                @else { (producer(it.producer_id, it.record_epoch)) }
+            }
+            td {
+                @if let Some(error) = &it.error { (badge("unreadable")) " " (error) }
+                @else if it.done { "confirmed" }
+                @else if it.commit == Some(true) { (badge("commit marker")) }
+                @else { (badge("abort marker")) }
+            }
+            td { (partitions(&it.partitions)) }
+            td { (few(&it.groups, 3, |group| group_link(group))) }
+            td.nowrap { (it.age_ms.map(duration).unwrap_or_default()) }
+        }
+    });
+    let title = format!(
+        "Marker queue: {} waiting",
+        number(queue.waiting + queue.not_shown)
+    );
+    let headings = [
+        "Queued for",
+        "Transaction",
+        "Status",
+        "Partitions",
+        "Groups",
+        "Age",
+    ];
+    listing(
+        &title,
+        &headings,
+        rows,
+        "No markers are waiting for another broker.",
+    )
+}
+
+fn fences(visit: &Visit, all: &Fences) -> Markup {
+    let rows = all.brokers.iter().flat_map(|file| {
+        file.fences.iter().map(|it| {
+            let id = it.producer_id.to_string();
+            html! {
+                td.nowrap { "Broker " (file.broker) }
+                td.mono { a href=(url(TRANSACTIONS.1, [("producer_id", &*id)])) { (id) } }
+                td.num { (it.producer_epoch) }
+                td { @if let Some(at_ms) = it.seen_ms { (ago(at_ms, all.source.as_of_ms)) } }
+            }
+        })
+    });
+    let headings = [
+        "Published by",
+        "Producer",
+        "#Lowest accepted epoch",
+        "Last raised or used",
+    ];
+    let count: usize = all.brokers.iter().map(|it| it.count).sum();
+    let body = html! {
+        @for error in all.brokers.iter().filter_map(|it| it.error.as_ref()) {
+            p.notice.bad { (error) }
+        }
+        (table("Fences", &headings, rows, "No producer is fenced."))
+        @if count > 0 { (pager(visit, counted(count, "fence"), all.next_page_token.as_ref())) }
+    };
+    card("Fences", &body)
+}
+
+fn id_blocks(ids: &ProducerIds) -> Markup {
+    let rows = ids.brokers.iter().map(|it| {
+        html! {
+            td.nowrap { "Broker " (it.broker) }
+            td.mono { (it.first_producer_id) }
+            td.mono {
+                @if let Some(next) = it.next_producer_id { (next) }
+                @if let Some(error) = &it.error { (badge("unreadable")) " " (error) }
+            }
+            td.num { (or_dash(it.reserved)) }
+        }
+    });
+    let headings = [
+        "Broker",
+        "First id",
+        "Next block starts at",
+        "#Reserved ids",
+    ];
+    listing(
+        "Producer id blocks",
+        &headings,
+        rows,
+        "No broker has reserved producer ids yet.",
+    )
+}

@@ -1,0 +1,52 @@
+//! The configuration of the responding broker.
+
+use axum::response::Response;
+use maud::{Markup, html};
+
+use crate::console::frame::{CONFIG, Page, show};
+use crate::console::parts::{badge, heading, listing, search};
+use crate::console::visit::Visit;
+use crate::model::{Config, ConfigEntry};
+
+pub(crate) async fn page(visit: Visit) -> Response {
+    let page = async {
+        let config: Config = visit.get("config").await?;
+        let part = visit.param("key").unwrap_or_default().to_lowercase();
+        let wanted = config.configs.iter().filter(|it| it.key.contains(&part));
+        let (defaults, set): (Vec<_>, Vec<_>) = wanted.partition(|it| it.origin == "default");
+        let lead = format!(
+            "Of broker {}. Secrets are never shown.",
+            config.source.broker
+        );
+        let headings = ["Key", "Value", "Description"];
+        let body = html! {
+            (heading("Configuration", &lead))
+            (search(&visit, "Key contains", "key"))
+            (listing("Set explicitly", &headings, set.into_iter().map(row), "None."))
+            (listing("Defaults", &headings, defaults.into_iter().map(row), "None."))
+        };
+        Ok(Page::still("Configuration", body))
+    };
+    show(&visit, CONFIG, page).await
+}
+
+fn row(it: &ConfigEntry) -> Markup {
+    html! {
+        td.key-name { span.id { (it.key) } }
+        td.key-value {
+            @match it.value.as_deref() {
+                _ if it.ignored => { (badge("ignored")) }
+                None => { span.muted { "hidden" } }
+                Some("") => { span.muted { "not set" } }
+                Some(value) => { span.id { (value) } }
+            }
+            @if it.origin != "default" { .muted { (it.origin) } }
+        }
+        td.wide.muted {
+            // Descriptions mark code with backticks.
+            @for (index, part) in it.description.split('`').enumerate() {
+                @if index % 2 == 1 { code { (part) } } @else { (part) }
+            }
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! Consumer groups, and one group with its members and offsets.
+
+use axum::response::Response;
+use maud::{Markup, html};
+
+use crate::console::frame::{GROUPS, Page, show};
+use crate::console::parts::{
+    ago, badge, card, facts, few, group_link, heading, listing, missing_brokers, pager,
+    partition_link, partitions, producer, search, subject, table, topic_link, txn_link,
+};
+use crate::console::visit::Visit;
+use crate::console::words::{counted, number, or_dash};
+use crate::explain::segment;
+use crate::model::{GroupDetail, GroupList, GroupOffsets};
+
+const ROWS_SHOWN: usize = 100;
+
+pub(crate) async fn list(visit: Visit) -> Response {
+    let page = async {
+        let path = visit.passing(
+            "groups",
+            &["id_contains", "topic", "page_size", "page_token"],
+        );
+        let list: GroupList = visit.get(&path).await?;
+        let lead = "Lag counts offsets, including transaction markers. A read_committed consumer \
+                    can read only to the last stable offset.";
+        let body = html! {
+            (heading("Groups", lead))
+            (search(&visit, "Id contains", "id_contains"))
+            .banners { (missing_brokers(&list.missing_brokers)) }
+            .card {
+                (group_table(&list, "No groups found."))
+                (pager(&visit, counted(list.matched, "group"), list.next_page_token.as_ref()))
+            }
+        };
+        Ok(Page::live("Groups", body))
+    };
+    show(&visit, GROUPS, page).await
+}
+
+/// The two lags. The first is marked where a transaction is all that holds the group back.
+fn lags(lag: Option<i64>, to_stable: Option<i64>) -> Markup {
+    html! {
+        td.num { span.held[lag > to_stable && to_stable == Some(0)] { (or_dash(lag)) } }
+        td.num { (or_dash(to_stable)) }
+    }
+}
+
+pub(super) fn group_table(list: &GroupList, empty: &str) -> Markup {
+    let rows = list.groups.iter().map(|it| {
+        html! {
+            td { (group_link(&it.group)) }
+            td { (badge(&it.state)) @if it.pending_count > 0 { " " (badge("staged")) } }
+            td { (few(&it.topics, 3, |topic| topic_link(topic))) }
+            td.num { (number(it.member_count)) }
+            (lags(it.lag, it.lag_to_last_stable))
+        }
+    });
+    let headings = [
+        "Group",
+        "State",
+        "Topics",
+        "#Members",
+        "#Lag to high watermark",
+        "#Lag to last stable",
+    ];
+    table("Groups", &headings, rows, empty)
+}
+
+pub(crate) async fn one(visit: Visit) -> Response {
+    let page = async {
+        let id = visit.name("id");
+        let path = format!("groups/{}", segment(id));
+        let offsets = visit.passing(&format!("{path}/offsets"), &["page_size", "page_token"]);
+        let (detail, offsets) = tokio::try_join!(
+            visit.get::<GroupDetail>(&path),
+            visit.get::<GroupOffsets>(&offsets)
+        )?;
+        let it = &detail.summary;
+        let body = html! {
+            (subject(&html! { a href=(GROUPS.1) { (GROUPS.0) } }, id, &html! {
+                (badge(&it.state))
+                span.muted { "Coordinator: broker " (it.coordinator) }
+            }))
+            (facts("stats", &[
+                ("Members", &number(it.member_count)),
+                ("Lag to high watermark", &or_dash(it.lag)),
+                ("Lag to last stable offset", &or_dash(it.lag_to_last_stable)),
+                ("Staging transactions", &number(it.pending_count)),
+            ]))
+            (committed(&visit, &offsets))
+            (staged(&offsets))
+            (members(&detail))
+        };
+        Ok(Page::live(id, body))
+    };
+    show(&visit, GROUPS, page).await
+}
+
+fn committed(visit: &Visit, offsets: &GroupOffsets) -> Markup {
+    let rows = offsets.offsets.iter().map(|it| {
+        html! {
+            td {
+                (partition_link(&it.topic, it.partition))
+                @if it.pending { " " (badge("staged")) }
+            }
+            td.num { (number(it.offset)) }
+            (lags(it.lag, it.lag_to_last_stable))
+            td { @if let Some(at_ms) = it.commit_ms { (ago(at_ms, offsets.source.as_of_ms)) } }
+        }
+    });
+    let headings = [
+        "Partition",
+        "#Offset",
+        "#Lag to high watermark",
+        "#Lag to last stable",
+        "Committed",
+    ];
+    let body = html! {
+        (table("Committed offsets", &headings, rows, "The group has committed no offsets."))
+        (pager(visit, counted(offsets.matched, "offset"), offsets.next_page_token.as_ref()))
+    };
+    card("Committed offsets", &body)
+}
+
+fn staged(offsets: &GroupOffsets) -> Markup {
+    let rows = offsets.pending.iter().flat_map(|txn| {
+        txn.offsets.iter().map(|it| {
+            html! {
+                td { (partition_link(&it.topic, it.partition)) }
+                td.num { (number(it.offset)) }
+                td { (txn_link(&txn.transactional_id)) }
+                td { (producer(txn.producer_id, txn.producer_epoch)) }
+            }
+        })
+    });
+    let headings = [
+        "Partition",
+        "#Offset",
+        "Takes effect when this commits",
+        "Producer",
+    ];
+    let empty = "No open transaction has staged offsets for this group.";
+    listing("Staged offsets", &headings, rows.take(ROWS_SHOWN), empty)
+}
+
+fn members(detail: &GroupDetail) -> Markup {
+    let rows = detail.members.iter().take(ROWS_SHOWN).map(|it| {
+        html! {
+            td.id { (it.client_id) }
+            td.nowrap { (it.host) }
+            td { (partitions(&it.assignment)) }
+            td.id.muted {
+                (it.member_id)
+                @if let Some(instance) = &it.instance_id { div { "static: " (instance) } }
+            }
+        }
+    });
+    let headings = ["Client id", "Host", "Assignment", "Member id"];
+    listing("Members", &headings, rows, "The group has no members.")
+}

@@ -1,0 +1,93 @@
+//! The overview: problems first, then transactions and brokers.
+
+use axum::response::Response;
+use maud::{Markup, html};
+
+use super::{cluster, stuck, transactions};
+use crate::console::drawings::rate_chart;
+use crate::console::frame::{OVERVIEW, Page, show};
+use crate::console::parts::{badge, card, facts, heading, missing_slots, txn_path};
+use crate::console::visit::{Failed, Visit, optional, url};
+use crate::console::words::{counted, duration, number};
+use crate::model::{Cluster, ClusterHealth, Findings, Summary};
+
+const FINDINGS_SHOWN: usize = 3;
+
+pub(crate) async fn page(visit: Visit) -> Response {
+    if visit.query().next().is_some() {
+        // This path has always taken the filters of the transaction list.
+        return Box::pin(transactions::page(visit)).await;
+    }
+    show(&visit, OVERVIEW, overview(&visit)).await
+}
+
+async fn overview(visit: &Visit) -> Result<Page, Failed> {
+    let (found, summary, health, cluster) = tokio::try_join!(
+        visit.get::<Findings>("stuck"),
+        visit.get::<Summary>("summary/transactions"),
+        visit.get::<ClusterHealth>("health"),
+        async { optional(visit.get::<Cluster>("cluster").await) },
+    )?;
+    let (outcomes, interval) = (&summary.outcomes, summary.interval_ms);
+    let body = html! {
+        (heading("Overview", "The state of transactions and brokers across the cluster."))
+        div { (missing_slots(&summary.missing_slots)) (problems(&found)) }
+        (totals(&summary))
+        .columns {
+            (rate_chart(("Commits", "good"), outcomes, interval, |it| it.commits))
+            (rate_chart(("Aborts", "bad"), outcomes, interval, |it| it.aborts))
+        }
+        (card("Transactional ids by state", &html! {
+            .states {
+                @for state in transactions::STATES {
+                    a href=(url("/ui/transactions", [("state", state)])) {
+                        strong { (number(summary.by_state.get(state).unwrap_or(&0))) }
+                        (badge(state))
+                    }
+                }
+            }
+        }))
+        @if let Some(cluster) = &cluster { (cluster::brokers(cluster, &health)) }
+    };
+    Ok(Page::live("Overview", body))
+}
+
+fn problems(found: &Findings) -> Markup {
+    html! {
+        @if found.findings.is_empty() {
+            (stuck::none(found))
+        } @else {
+            section.card.problem {
+                h2 { (counted(found.findings.len(), "transaction")) " blocking consumers" }
+                @for finding in found.findings.iter().take(FINDINGS_SHOWN) {
+                    .row {
+                        div {
+                            p { (stuck::headline(finding)) }
+                            p.muted { (finding.summary) }
+                        }
+                        a.button.primary href="/ui/stuck" { "Investigate" }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn totals(summary: &Summary) -> Markup {
+    let count = |state: &str| summary.by_state.get(state).copied().unwrap_or(0);
+    let oldest = html! {
+        @if let Some(oldest) = &summary.oldest {
+            a href=(txn_path(&oldest.transactional_id)) { (duration(oldest.age_ms.unwrap_or(0))) }
+        } @else { "–" }
+    };
+    let pending = count("PrepareCommit") + count("PrepareAbort");
+    facts(
+        "stats",
+        &[
+            ("Open transactions", &number(count("Ongoing"))),
+            ("Oldest transaction", &oldest),
+            ("Waiting for markers", &number(pending)),
+            ("Past their timeout", &number(summary.overdue)),
+        ],
+    )
+}

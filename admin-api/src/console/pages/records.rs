@@ -1,0 +1,158 @@
+//! The record browser of a partition's page.
+
+use maud::{Markup, html};
+
+use crate::console::parts::{badge, choice, field, table, time};
+use crate::console::visit::{Failed, Visit, url};
+use crate::console::words::{capital, counted, number};
+use crate::model::{LsoView, Payload, Record, RecordList};
+
+const RECORDS: u8 = 20;
+/// Reads that may be spent on finding the records before an offset.
+const READS_MAX: usize = 24;
+
+/// The records that a page shows, and the offset that they were read from.
+pub(super) struct Window {
+    pub(super) offset: i64,
+    records: Result<RecordList, Failed>,
+}
+
+impl Window {
+    async fn from(visit: &Visit, partition: &str, offset: &str) -> Self {
+        let limit = RECORDS.to_string();
+        let query = visit.query().filter(|it| it.0 == "isolation");
+        let query = query.chain([("offset", offset), ("limit", &limit)]);
+        Self {
+            offset: offset.parse().unwrap_or(0),
+            records: visit
+                .get(&url(&format!("{partition}/records"), query))
+                .await,
+        }
+    }
+
+    /// The records from the page's `offset` on, or those before its `before` or before the end.
+    ///
+    /// Compaction leaves gaps and a log is read forward, so the start is found by bisection.
+    pub(super) async fn read(visit: &Visit, partition: &str, view: &LsoView) -> Self {
+        if let Some(offset) = visit.param("offset") {
+            return Self::from(visit, partition, offset).await;
+        }
+        let end = match visit.param("isolation") {
+            Some("read_committed") => view.last_stable_offset,
+            _ => view.high_watermark,
+        };
+        let before = visit.param("before").and_then(|it| it.parse().ok());
+        let end = before.unwrap_or(end).min(end).max(view.log_start_offset);
+        let back = |span: i64| end.saturating_sub(span).max(view.log_start_offset);
+        let mut best = Self::from(visit, partition, &back(RECORDS.into()).to_string()).await;
+        // A page from this offset ends before `end`.
+        let mut too_early = None;
+        for _ in 1..READS_MAX {
+            let Ok(list) = &best.records else { break };
+            let found = list.records.iter().filter(|it| it.offset < end).count();
+            let start = match too_early {
+                None => back((end - best.offset).saturating_mul(8)),
+                Some(early) => early + (best.offset - early + 1) / 2,
+            };
+            if found >= usize::from(RECORDS / 2) || start == best.offset {
+                break;
+            }
+            let tried = Self::from(visit, partition, &start.to_string()).await;
+            let reaches_end = |it: &RecordList| it.next_offset.is_none_or(|next| next >= end);
+            if tried.records.as_ref().is_ok_and(reaches_end) {
+                best = tried;
+            } else {
+                too_early = Some(start);
+            }
+        }
+        best
+    }
+
+    pub(super) fn browser(&self, visit: &Visit) -> Markup {
+        let levels = [
+            ("", "read_uncommitted"),
+            ("read_committed", "read_committed"),
+        ];
+        let headings = [
+            "#Offset",
+            "Status",
+            "Timestamp (UTC)",
+            "Producer",
+            "Key",
+            "Value",
+        ];
+        let link =
+            |text: &str, page: String| html! { a.button href={ (page) "#records" } { (text) } };
+        let from = |offset: &str| visit.instead_of("before", "offset", offset);
+        let older = visit.instead_of("offset", "before", &self.offset.to_string());
+        html! {
+            section.card #records {
+                h2 { "Records" }
+                form.filters action="#records" {
+                    (field(visit, "From offset", "offset"))
+                    (choice(visit, "Isolation", "isolation", &levels))
+                    button { "Show" }
+                }
+                @match &self.records {
+                    Err(failed) => { p.notice.bad { (capital(&failed.detail)) "." } }
+                    Ok(list) => {
+                        @let rows = list.records.iter().map(record);
+                        (table("Records", &headings, rows, "No records."))
+                        .pager {
+                            span.muted {
+                                @if list.contents_hidden { "This broker hides record contents." }
+                            }
+                            @if self.offset > list.log_start_offset {
+                                (link("Oldest", from(&list.log_start_offset.to_string())))
+                                (link("Older", older))
+                            }
+                            @if let Some(next) = list.next_offset {
+                                (link("Newer", from(&next.to_string())))
+                            }
+                            @if visit.param("offset").or(visit.param("before")).is_some() {
+                                (link("Newest", from("")))
+                            }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn payload(payload: Option<&Payload>) -> Markup {
+    html! {
+        @if let Some(it) = payload {
+            @if it.base64.is_some() { span.tag { "base64" } " " }
+            span.id { (it.text.as_ref().or(it.base64.as_ref()).map_or("", String::as_str)) }
+            @if it.truncated { "… " span.tag { "cut from " (counted(it.size, "byte")) } }
+            @if it.size == 0 { span.muted { "empty" } }
+        } @else { span.muted { "null" } }
+    }
+}
+
+fn record(it: &Record) -> Markup {
+    let status = it
+        .marker
+        .as_ref()
+        .map(|outcome| format!("{outcome} marker"));
+    html! {
+        td.num { (number(it.offset)) }
+        td { (badge(status.as_ref().unwrap_or(&it.status))) }
+        td { (time(it.timestamp_ms)) }
+        td.mono { (it.producer_id.map_or_else(|| "–".to_owned(), |id| id.to_string())) }
+        @if let Some(contents) = &it.contents {
+            td { (payload(contents.key.as_ref())) }
+            td.wide {
+                (payload(contents.value.as_ref()))
+                @for header in &contents.headers {
+                    .muted { (payload(Some(&header.name))) ": " (payload(header.value.as_ref())) }
+                }
+                @let hidden = contents.header_count - contents.headers.len();
+                @if hidden > 0 { .muted { "and " (counted(hidden, "more header")) } }
+            }
+        } @else {
+            td.muted colspan="2" { @if it.status != "marker" { "hidden" } }
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Topics, and one topic with its partitions.
+
+use axum::response::Response;
+use maud::{Markup, html};
+
+use super::groups;
+use crate::console::drawings::strip;
+use crate::console::frame::{Page, TOPICS, TRANSACTIONS, show};
+use crate::console::parts::{
+    badge, card, facts, heading, listing, pager, partition_link, search, subject, table, topic_link,
+};
+use crate::console::visit::{Visit, url};
+use crate::console::words::{counted, number};
+use crate::explain::segment;
+use crate::model::{GroupList, LedPartition, Topic, TopicDetail, TopicList};
+
+pub(crate) async fn list(visit: Visit) -> Response {
+    let page = async {
+        let path = visit.passing("topics", &["name_contains", "page_size", "page_token"]);
+        let list: TopicList = visit.get(&path).await?;
+        let rows = list.topics.iter().map(|it| {
+            html! {
+                td {
+                    (topic_link(&it.topic.name))
+                    @if it.topic.mirror { " " (badge("mirror")) }
+                    @if it.unavailable_count > 0 { " " (badge("partly unavailable")) }
+                }
+                td.num { (number(it.topic.partition_count)) }
+                td.num { (number(it.offsets)) }
+                td.num { (held_back(it.held_back)) }
+            }
+        });
+        let headings = ["Topic", "#Partitions", "#Offsets", "#Held back"];
+        let body = html! {
+            (heading("Topics", "Offset counts include transaction markers and aborted records."))
+            (search(&visit, "Name contains", "name_contains"))
+            .card {
+                (table("Topics", &headings, rows, "No topics found."))
+                (pager(&visit, counted(list.matched, "topic"), list.next_page_token.as_ref()))
+            }
+        };
+        Ok(Page::live("Topics", body))
+    };
+    show(&visit, TOPICS, page).await
+}
+
+fn held_back(offsets: i64) -> Markup {
+    html! { span.held[offsets > 0] { (number(offsets)) } }
+}
+
+pub(super) fn mirror_notice(topic: &Topic) -> Markup {
+    html! {
+        @if topic.mirror {
+            p.notice.special {
+                strong { "This is a mirror topic. " } code { "fencepost mirror" }
+                " fills it from another cluster, and producers cannot write to it."
+            }
+        }
+    }
+}
+
+pub(crate) async fn one(visit: Visit) -> Response {
+    let page = async {
+        let name = visit.name("topic");
+        let path = format!("topics/{}", segment(name));
+        let (path, readers) = (
+            visit.passing(&path, &["page_size", "page_token"]),
+            url("groups", [("topic", name)]),
+        );
+        let (detail, readers) = tokio::try_join!(
+            visit.get::<TopicDetail>(&path),
+            visit.get::<GroupList>(&readers)
+        )?;
+        let (it, topic) = (&detail.summary, &detail.summary.topic);
+        let configs = topic.configs.iter();
+        let configs = configs.map(|(key, value)| html! { td.mono { (key) } td.id { (value) } });
+        let body = html! {
+            (subject(&html! { a href=(TOPICS.1) { (TOPICS.0) } }, name, &html! {
+                @if topic.mirror { (badge("mirror")) }
+                a.button href=(url(TRANSACTIONS.1, [("topic", name)])) { "Open transactions" }
+            }))
+            .banners {
+                (mirror_notice(topic))
+                @if it.unavailable_count > 0 {
+                    p.notice.bad { "Unavailable: " (counted(it.unavailable_count, "partition")) }
+                }
+            }
+            (facts("stats", &[
+                ("Partitions", &number(topic.partition_count)),
+                ("Offsets", &number(it.offsets)),
+                ("Held back", &held_back(it.held_back)),
+                ("Groups", &number(readers.matched)),
+            ]))
+            (partition_table(&visit, &detail))
+            (card("Groups", &groups::group_table(&readers, "No group reads this topic.")))
+            (listing("Configs", &["Key", "Value"], configs, "The broker's defaults apply."))
+        };
+        Ok(Page::live(name, body))
+    };
+    show(&visit, TOPICS, page).await
+}
+
+fn partition_table(visit: &Visit, detail: &TopicDetail) -> Markup {
+    let topic = &detail.summary.topic;
+    let row = |it: &LedPartition| {
+        html! {
+            td { (partition_link(&topic.name, it.partition)) }
+            td.num { (it.leader) }
+            td.drawing { (strip(it.log_start_offset, it.last_stable_offset, it.high_watermark)) }
+            td.num { (number(it.log_start_offset)) }
+            td.num { (number(it.last_stable_offset)) }
+            td.num { (number(it.high_watermark)) }
+            td.num { (held_back(it.high_watermark - it.last_stable_offset)) }
+        }
+    };
+    let headings = [
+        "Partition",
+        "#Leader",
+        "Log",
+        "#Log start",
+        "#Last stable",
+        "#High watermark",
+        "#Held back",
+    ];
+    let (rows, total) = (detail.partitions.iter().map(row), topic.partition_count);
+    let body = html! {
+        (table("Partitions", &headings, rows, "No partition is available."))
+        (pager(visit, counted(total, "partition"), detail.next_page_token.as_ref()))
+    };
+    card("Partitions", &body)
+}

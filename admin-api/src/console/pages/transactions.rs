@@ -1,0 +1,132 @@
+//! The table of transactional ids. Its filters are those of the API, and live in the URL.
+
+use axum::response::Response;
+use maud::{Markup, html};
+
+use crate::console::drawings::age_bar;
+use crate::console::frame::{Page, TRANSACTIONS, show};
+use crate::console::parts::{
+    ago, badge, choice, few, field, group_link, heading, missing_slots, pager, partitions,
+    producer, table, txn_link,
+};
+use crate::console::visit::{Visit, url};
+use crate::console::words::counted;
+use crate::model::{Transaction, TransactionList};
+
+pub(super) const STATES: [&str; 6] = [
+    "Ongoing",
+    "PrepareCommit",
+    "PrepareAbort",
+    "CompleteCommit",
+    "CompleteAbort",
+    "Empty",
+];
+/// The filters that have a field.
+const FIELDS: [&str; 7] = [
+    "id_contains",
+    "state",
+    "topic",
+    "group",
+    "min_age_ms",
+    "sort",
+    "page_token",
+];
+
+pub(crate) async fn page(visit: Visit) -> Response {
+    let page = async {
+        let defaults = [("sort", "-age"), ("page_size", "50")];
+        let defaults = defaults
+            .into_iter()
+            .filter(|it| visit.param(it.0).is_none());
+        let path = url("transactions", visit.query().chain(defaults));
+        let list: TransactionList = visit.get(&path).await?;
+        let headings = [
+            "Transactional id",
+            "State",
+            "Age and timeout",
+            "Partitions",
+            "Groups",
+            "Producer",
+            "Updated",
+        ];
+        let rows = list
+            .transactions
+            .iter()
+            .map(|it| row(it, list.source.as_of_ms));
+        let is_filtered = visit.query().any(|it| it.0 != "sort");
+        let empty = if is_filtered {
+            "No transactional id matches these filters."
+        } else {
+            "No producer has initialized a transactional id yet."
+        };
+        let total = counted(list.matched, "transactional id");
+        let body = html! {
+            (heading("Transactions", "Each transactional id with its latest transaction."))
+            (filters(&visit, is_filtered))
+            .banners { (missing_slots(&list.missing_slots)) }
+            .card {
+                (table("Transactions", &headings, rows, empty))
+                (pager(&visit, total, list.next_page_token.as_ref()))
+            }
+        };
+        Ok(Page::live("Transactions", body))
+    };
+    show(&visit, TRANSACTIONS, page).await
+}
+
+fn filters(visit: &Visit, is_filtered: bool) -> Markup {
+    let states: Vec<_> = [("", "Any")]
+        .into_iter()
+        .chain(STATES.map(|it| (it, it)))
+        .collect();
+    let ages = [
+        ("", "Any"),
+        ("5000", "5 s"),
+        ("60000", "1 min"),
+        ("900000", "15 min"),
+    ];
+    let orders = [
+        ("", "Oldest open"),
+        ("-updated", "Last updated"),
+        ("id", "Id"),
+    ];
+    html! {
+        form.filters role="search" action=(TRANSACTIONS.1) {
+            (field(visit, "Id contains", "id_contains"))
+            (choice(visit, "State", "state", &states))
+            (field(visit, "Topic", "topic"))
+            (field(visit, "Group", "group"))
+            (choice(visit, "Minimum age", "min_age_ms", &ages))
+            (choice(visit, "Sort by", "sort", &orders))
+            @for (name, _) in visit.query().filter(|it| !FIELDS.contains(&it.0)) {
+                (field(visit, name, name))
+            }
+            button.primary { "Apply" }
+            @if is_filtered { a.button href=(TRANSACTIONS.1) { "Clear" } }
+        }
+    }
+}
+
+pub(super) fn state(it: &Transaction, now_ms: i64) -> Markup {
+    let is_overdue = it.deadline_ms.is_some_and(|deadline| deadline < now_ms);
+    html! { (badge(&it.state)) @if is_overdue { " " (badge("overdue")) } }
+}
+
+pub(super) fn age(it: &Transaction) -> Markup {
+    html! {
+        @if let Some(age_ms) = it.age_ms { (age_bar(age_ms, it.timeout_ms)) }
+        @else { span.muted { "–" } }
+    }
+}
+
+fn row(it: &Transaction, now_ms: i64) -> Markup {
+    html! {
+        td { (txn_link(&it.transactional_id)) }
+        td { (state(it, now_ms)) }
+        td { (age(it)) }
+        td { (partitions(&it.partitions)) }
+        td { (few(&it.groups, 3, |group| group_link(group))) }
+        td { (producer(it.producer_id, it.producer_epoch)) }
+        td { (ago(it.last_update_ms, now_ms)) }
+    }
+}

@@ -1,0 +1,91 @@
+//! Signing in with the admin token, and signing out.
+
+use axum::body::Bytes;
+use axum::extract::{Request, State};
+use axum::http::HeaderMap;
+use axum::http::header::{SET_COOKIE, WWW_AUTHENTICATE};
+use axum::response::{IntoResponse, Redirect, Response};
+use maud::html;
+use serde::Deserialize;
+
+use super::Console;
+use super::frame::{brand, document};
+use super::visit::Visit;
+use crate::Problem;
+
+pub(super) const PATH: &str = "/ui/sign-in";
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Form {
+    token: String,
+    /// The page to go to afterwards.
+    next: String,
+}
+
+fn form(next: &str, is_wrong: bool) -> Response {
+    let body = html! {
+        main.sign-in {
+            form.card.padded method="post" action=(PATH) {
+                (brand())
+                h1 { "Sign in" }
+                @if is_wrong { p.notice.bad role="alert" { "That token is not valid." } }
+                input type="hidden" name="next" value=(next);
+                label {
+                    "Admin token"
+                    input type="password" name="token" autocomplete="current-password" required
+                        autofocus;
+                }
+                p.muted { "It is in the file that " code { "--admin-token-file" } " names." }
+                button.primary { "Sign in" }
+            }
+        }
+    };
+    (
+        [(WWW_AUTHENTICATE, "Bearer")],
+        document(401, "Sign in", &body),
+    )
+        .into_response()
+}
+
+/// The response to a browser that is not signed in.
+pub(crate) fn required(request: &Request) -> Response {
+    let wanted = request
+        .uri()
+        .path_and_query()
+        .filter(|_| request.method().is_safe());
+    form(wanted.map_or("/", |it| it.as_str()), false)
+}
+
+/// A path of this site. Browsers read `//host` and `/\host` as another one.
+fn local(next: &str) -> &str {
+    let is_plain = next.bytes().all(|it| it.is_ascii_graphic() && it != b'\\');
+    let is_local = is_plain && next.starts_with('/') && !next.starts_with("//");
+    if is_local { next } else { "/" }
+}
+
+pub(super) async fn sign_in(
+    State(Console { app, .. }): State<Console>,
+    visit: Visit,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<Response, Problem> {
+    let sent: Form = serde_urlencoded::from_bytes(&body).unwrap_or_default();
+    let (next, who) = (local(&sent.next), visit.who.as_deref().unwrap_or("unknown"));
+    let Some(token) = &app.token else {
+        return Ok(Redirect::to(next).into_response());
+    };
+    if !token.is(sent.token.trim()) {
+        tracing::warn!(who, "rejected a console sign-in with an invalid token");
+        return Ok(form(next, true));
+    }
+    let cookie = app.sessions.begin(&headers, app.txns.now_ms());
+    let cookie = cookie.map_err(Problem::internal)?;
+    tracing::info!(who, "signed in to the console");
+    Ok(([(SET_COOKIE, cookie)], Redirect::to(next)).into_response())
+}
+
+pub(super) async fn sign_out(State(console): State<Console>, headers: HeaderMap) -> Response {
+    let cookie = console.app.sessions.end(&headers);
+    ([(SET_COOKIE, cookie)], Redirect::to("/")).into_response()
+}

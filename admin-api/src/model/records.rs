@@ -1,0 +1,178 @@
+//! Records, cut to a size that is safe to show.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::Source;
+
+/// Bytes that are shown of a key or value.
+const PAYLOAD_MAX: usize = 1024;
+const HEADERS_MAX: usize = 16;
+/// Bytes that are shown of a header's name or value.
+const HEADER_MAX: usize = 128;
+
+/// The start of a key, value or header.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Payload {
+    /// Full length, in bytes.
+    pub(crate) size: usize,
+    /// True if only the start is shown.
+    pub(crate) truncated: bool,
+    /// The bytes, if they are valid UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) text: Option<String>,
+    /// The bytes in Base64, if they are not.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) base64: Option<String>,
+}
+
+/// A record header.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Header {
+    pub(crate) name: Payload,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) value: Option<Payload>,
+}
+
+/// The contents of a record. An absent key or value is null, as in a tombstone.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Contents {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) key: Option<Payload>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) value: Option<Payload>,
+    /// Number of headers.
+    pub(crate) header_count: usize,
+    /// The first 16 headers.
+    pub(crate) headers: Vec<Header>,
+}
+
+/// A record or transaction marker.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Record {
+    /// Offset.
+    pub offset: i64,
+    /// `committed`, `aborted`, `open` or `marker`. A record outside any transaction is `committed`.
+    pub status: String,
+    /// For a transaction marker, `commit` or `abort`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub marker: Option<String>,
+    /// True if it was written in a transaction.
+    pub transactional: bool,
+    /// Timestamp, in ms since the Unix epoch.
+    pub timestamp_ms: i64,
+    /// Producer id, if the producer is idempotent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub producer_id: Option<i64>,
+    /// Producer epoch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub producer_epoch: Option<i16>,
+    /// Sequence number.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sequence: Option<i32>,
+    /// Absent for a marker, and if the broker hides record contents.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) contents: Option<Contents>,
+}
+
+/// Consecutive records of a partition.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct RecordList {
+    #[serde(flatten)]
+    pub(crate) source: Source,
+    /// Log start offset.
+    pub(crate) log_start_offset: i64,
+    /// Last stable offset.
+    pub(crate) last_stable_offset: i64,
+    /// High watermark.
+    pub(crate) high_watermark: i64,
+    /// True if `admin.record.contents.enable` is false.
+    pub(crate) contents_hidden: bool,
+    /// The records, ordered by offset.
+    pub(crate) records: Vec<Record>,
+    /// Pass as `offset` to continue. Absent at the end of the readable records.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) next_offset: Option<i64>,
+}
+
+impl Payload {
+    fn of(bytes: &[u8], max: usize) -> Self {
+        let (start, truncated) = (&bytes[..bytes.len().min(max)], bytes.len() > max);
+        let text = match std::str::from_utf8(start) {
+            // The cut may split a character.
+            Err(error) if truncated && error.error_len().is_none() => {
+                std::str::from_utf8(&start[..error.valid_up_to()]).ok()
+            }
+            text => text.ok(),
+        };
+        Self {
+            size: bytes.len(),
+            truncated,
+            text: text.map(str::to_owned),
+            base64: text.is_none().then(|| STANDARD.encode(start)),
+        }
+    }
+}
+
+impl Record {
+    /// A record without contents.
+    pub fn new(offset: i64, status: &str) -> Self {
+        Self {
+            offset,
+            status: status.to_owned(),
+            ..Self::default()
+        }
+    }
+
+    /// A control record, with its outcome if it ends a transaction.
+    pub fn marker(offset: i64, commit: Option<bool>) -> Self {
+        Self {
+            marker: commit.map(|commit| if commit { "commit" } else { "abort" }.to_owned()),
+            ..Self::new(offset, "marker")
+        }
+    }
+
+    /// Keeps the start of the key, the value and the headers.
+    pub fn set_contents<'a>(
+        &mut self,
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+        mut headers: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
+    ) {
+        let first = headers.by_ref().take(HEADERS_MAX);
+        let first = first.map(|(name, value)| Header {
+            name: Payload::of(name, HEADER_MAX),
+            value: value.map(|value| Payload::of(value, HEADER_MAX)),
+        });
+        let first: Vec<_> = first.collect();
+        self.contents = Some(Contents {
+            key: key.map(|key| Payload::of(key, PAYLOAD_MAX)),
+            value: value.map(|value| Payload::of(value, PAYLOAD_MAX)),
+            header_count: first.len() + headers.count(),
+            headers: first,
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cut_inside_a_character_is_still_text() {
+        let cut = Payload::of("a\u{e9}".as_bytes(), 2);
+        assert_eq!(
+            (cut.text.as_deref(), cut.size, cut.truncated),
+            (Some("a"), 3, true)
+        );
+        assert_eq!(Payload::of(b"a\xc3", 2).base64.as_deref(), Some("YcM="));
+    }
+}

@@ -1,0 +1,118 @@
+//! Topics and the offsets of their partitions.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::Source;
+
+/// A topic.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Topic {
+    /// Topic name.
+    pub name: String,
+    /// Topic id.
+    pub id: String,
+    /// Number of partitions.
+    pub partition_count: i32,
+    /// True if `fencepost mirror` fills the topic, and producers cannot write to it.
+    pub mirror: bool,
+    /// The configs that are set on the topic.
+    pub configs: BTreeMap<String, String>,
+}
+
+/// The offsets of a partition, as reported by its leader.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct LedPartition {
+    /// Partition number.
+    pub partition: i32,
+    /// Id of the leading broker.
+    pub(crate) leader: i32,
+    /// Log start offset.
+    pub log_start_offset: i64,
+    /// `read_committed` consumers can read records before this offset.
+    pub last_stable_offset: i64,
+    /// `read_uncommitted` consumers can read records before this offset.
+    pub high_watermark: i64,
+    /// Time at which the transaction at the last stable offset first wrote, in ms since the Unix
+    /// epoch. For a transaction older than the leader, the time of its latest write.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub held_since_ms: Option<i64>,
+}
+
+/// A topic with totals over its available partitions.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct TopicSummary {
+    #[serde(flatten)]
+    pub(crate) topic: Topic,
+    /// Offsets between the log starts and the high watermarks. The count includes transaction
+    /// markers, aborted records and gaps left by compaction.
+    pub(crate) offsets: i64,
+    /// Offsets between the last stable offsets and the high watermarks.
+    pub(crate) held_back: i64,
+    /// Number of partitions that are offline or whose leader did not respond.
+    pub(crate) unavailable_count: i32,
+}
+
+/// A page of topics.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct TopicList {
+    #[serde(flatten)]
+    pub(crate) source: Source,
+    /// Number of topics that match the filter, across all pages.
+    pub(crate) matched: usize,
+    /// The topics on this page, ordered by name.
+    pub(crate) topics: Vec<TopicSummary>,
+    /// Pass as `page_token` to get the next page. Absent on the last page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) next_page_token: Option<String>,
+}
+
+/// A topic and a page of its partitions.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct TopicDetail {
+    #[serde(flatten)]
+    pub(crate) source: Source,
+    #[serde(flatten)]
+    pub(crate) summary: TopicSummary,
+    /// The available partitions on this page, ordered by number.
+    pub(crate) partitions: Vec<LedPartition>,
+    /// Pass as `page_token` to get the next page. Absent on the last page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) next_page_token: Option<String>,
+}
+
+/// An aborted transaction on a partition.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct AbortedRange {
+    /// Producer id.
+    pub(crate) producer_id: i64,
+    /// Offset of its first record.
+    pub(crate) first_offset: i64,
+    /// Offset of its abort marker.
+    pub(crate) last_offset: i64,
+}
+
+/// A page of the aborted transactions that a partition still holds.
+#[derive(Debug, Clone, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct AbortedList {
+    #[serde(flatten)]
+    pub(crate) source: Source,
+    /// Number of transactions in the requested range, across all pages.
+    pub(crate) matched: usize,
+    /// The transactions on this page, ordered by the offset of their marker.
+    pub(crate) aborted: Vec<AbortedRange>,
+    /// Pass as `page_token` to get the next page. Absent on the last page.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) next_page_token: Option<String>,
+}

@@ -1,0 +1,208 @@
+//! State transitions as server-sent events. A stream pulls from each broker's bounded buffer when
+//! its client is ready for more, so no transaction waits for a reader.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Extension;
+use axum::body::Body;
+use axum::extract::{ConnectInfo, State};
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{HeaderMap, Uri};
+use axum::response::{IntoResponse, Response};
+use coordinator::volume::format::HistoryLine;
+use futures_util::stream;
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::transactions::Filter;
+use crate::audit::Caller;
+use crate::listener::{Answering, Line};
+use crate::model::{HistoryEntry, TransitionEvent};
+use crate::peers::Query;
+use crate::{App, Problem};
+
+/// Open streams. Together with other requests they must leave connections for the probes.
+pub(crate) const STREAMS_MAX: usize = 16;
+const POLL: Duration = Duration::from_millis(100);
+/// Polls without an event after which a comment keeps the connection open.
+const QUIET_POLLS_MAX: usize = 150;
+const FILTERS: [&str; 9] = [
+    "transactional_id",
+    "state",
+    "producer_id",
+    "id_pattern",
+    "id_prefix",
+    "id_contains",
+    "topic",
+    "partition",
+    "group",
+];
+
+/// The next sequence number of each broker. As text, it is the id of an event.
+type Cursor = BTreeMap<i32, u64>;
+
+fn parse(id: &str) -> Option<Cursor> {
+    let one = |part: &str| {
+        let (broker, next) = part.split_once(':')?;
+        Some((broker.parse().ok()?, next.parse().ok()?))
+    };
+    id.split(',').map(one).collect()
+}
+
+fn event(name: &str, cursor: &Cursor, data: &str) -> String {
+    let id: Vec<_> = cursor
+        .iter()
+        .map(|(id, next)| format!("{id}:{next}"))
+        .collect();
+    format!("event: {name}\nid: {}\ndata: {data}\n\n", id.join(","))
+}
+
+/// A broker's transitions and its next sequence number. A broker that the cursor does not name
+/// yields what it has from `otherwise` on.
+pub(crate) fn own(app: &App, cursor: &Cursor, otherwise: u64) -> Option<Pulled> {
+    let broker = app.txns.broker();
+    let from = cursor.get(&broker).copied().unwrap_or(otherwise);
+    let (lines, next) = app.txns.data().events(from)?;
+    Some((broker, lines, next))
+}
+
+type Pulled = (i32, Vec<HistoryLine>, u64);
+
+struct Stream {
+    app: App,
+    filter: Filter,
+    cursor: Cursor,
+    /// The first chunk.
+    start: Option<String>,
+    is_over: bool,
+    line: Option<Arc<Line>>,
+    /// Keeps the connection from being closed to make room for another.
+    answering: Option<Answering>,
+    _place: OwnedSemaphorePermit,
+}
+
+impl Stream {
+    /// The new events as text, and whether any were missed. `None` once the broker stops.
+    async fn pull(&mut self, otherwise: u64) -> Option<(String, bool)> {
+        let own = own(&self.app, &self.cursor, otherwise)?;
+        let query = Query::Events(self.cursor.clone(), otherwise);
+        let (parts, _) = self.app.ask_others::<Pulled>(query).await;
+        let (mut all, mut is_missed) = (Vec::new(), false);
+        for (broker, lines, next) in parts.into_iter().chain([own]) {
+            let first = next.saturating_sub(lines.len() as u64);
+            is_missed |= (self.cursor.insert(broker, first)).is_some_and(|from| from != first);
+            all.push((broker, lines));
+        }
+        let mut text = String::new();
+        if is_missed {
+            let data = r#"{"detail":"events were missed; read the current state again"}"#;
+            text = event("reset", &self.cursor, data);
+        }
+        for (broker, lines) in all {
+            for line in lines {
+                self.cursor.entry(broker).and_modify(|next| *next += 1);
+                if self.filter.lets_transition(&line) {
+                    let data = TransitionEvent {
+                        transactional_id: &line.transactional_id,
+                        broker,
+                        transition: HistoryEntry {
+                            gap_before: false,
+                            ..HistoryEntry::of(&line, None)
+                        },
+                    };
+                    let data = serde_json::to_string(&data).ok()?;
+                    text.push_str(&event("transition", &self.cursor, &data));
+                }
+            }
+        }
+        Some((text, is_missed))
+    }
+
+    async fn next(&mut self) -> Option<String> {
+        if let Some(start) = self.start.take() {
+            self.answering = self.line.as_ref().map(Line::answer);
+            return Some(start);
+        }
+        if self.is_over {
+            return None;
+        }
+        for _ in 0..QUIET_POLLS_MAX {
+            self.app.txns.sleep(POLL).await;
+            // A broker that has joined since the last pull is read from its first event.
+            let (text, is_missed) = self.pull(0).await?;
+            if is_missed {
+                // Its id resumes at the oldest event that is still kept.
+                self.is_over = true;
+                return text.split_inclusive("\n\n").next().map(str::to_owned);
+            }
+            if !text.is_empty() {
+                return Some(text);
+            }
+        }
+        Some(": no transitions\n\n".to_owned())
+    }
+}
+
+/// Stream state transitions as server-sent events.
+///
+/// Each `transition` event has one transition as JSON. `ready` follows any events that
+/// `Last-Event-ID` asked for. `reset` means that events were missed: a reader that falls more than
+/// 4,096 transitions behind gets it and is disconnected. The filters are those of the list.
+#[utoipa::path(
+    get,
+    path = "/api/v1/events/transactions",
+    tag = "transactions",
+    params(
+        ("transactional_id" = Option<String>, Query, description = "The exact id."),
+        ("state" = Option<Vec<String>>, Query, description = "The new state. Repeatable."),
+        ("producer_id" = Option<Vec<u64>>, Query, description = "Producer id. Repeatable."),
+        ("id_pattern" = Option<String>, Query,
+            description = "Regular expression that must match the whole id."),
+        ("id_prefix" = Option<String>, Query, description = "Prefix of the id."),
+        ("id_contains" = Option<String>, Query, description = "Substring of the id."),
+        ("topic" = Option<String>, Query, description = "A topic in the transaction."),
+        ("partition" = Option<u32>, Query, description = "Partition number. Requires `topic`."),
+        ("group" = Option<String>, Query, description = "A consumer group in the transaction."),
+        ("Last-Event-ID" = Option<String>, Header, description = "Resume after this event.")
+    ),
+    responses(
+        (status = 200, body = TransitionEvent<'_>, content_type = "text/event-stream")
+    )
+)]
+pub(crate) async fn events(
+    State(app): State<App>,
+    caller: Option<Extension<ConnectInfo<Caller>>>,
+    uri: Uri,
+    headers: HeaderMap,
+) -> Result<Response, Problem> {
+    let filter = Filter::read(&uri, &FILTERS, &*app.txns)?;
+    let cursor = match headers.get("last-event-id").filter(|id| !id.is_empty()) {
+        Some(id) => id.to_str().ok().and_then(parse),
+        None => Some(Cursor::new()),
+    };
+    let invalid = || Problem::invalid("Last-Event-ID", "must be the id of an earlier event");
+    let place = Arc::clone(&app.streams).try_acquire_owned();
+    let mut stream = Stream {
+        cursor: cursor.ok_or_else(invalid)?,
+        _place: place.map_err(|_| Problem::later("too many open event streams; retry later"))?,
+        app,
+        filter,
+        start: None,
+        is_over: false,
+        line: caller.map(|caller| Arc::clone(&caller.line)),
+        answering: None,
+    };
+    let pulled = stream.pull(u64::MAX).await;
+    let (start, _) = pulled.ok_or_else(|| Problem::later("the broker is shutting down"))?;
+    stream.start = Some(start + &event("ready", &stream.cursor, "{}"));
+    let chunks = stream::unfold(stream, async |mut stream| {
+        Some((Ok::<_, Infallible>(stream.next().await?), stream))
+    });
+    Ok((
+        [(CONTENT_TYPE, "text/event-stream")],
+        Body::from_stream(chunks),
+    )
+        .into_response())
+}

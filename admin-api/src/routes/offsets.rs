@@ -1,0 +1,138 @@
+//! The offsets of a group, staged ones too.
+
+use axum::extract::State;
+use axum::http::Uri;
+use axum::response::Response;
+use coordinator::machine::group::offsets::{OffsetTable, StagedTxn};
+
+use super::detail::elsewhere;
+use crate::model::{GroupOffset, GroupOffsets, PendingOffset, PendingTxn, Source};
+use crate::query::{Key, Page, Params, Segments, listed};
+use crate::{App, Problem};
+
+/// Transactions of a group whose staged offsets are looked at.
+const PENDING_SHOWN_MAX: usize = 1000;
+
+/// Get a consumer group's committed offsets, lag and staged offsets.
+#[utoipa::path(
+    get,
+    path = "/api/v1/groups/{group}/offsets",
+    tag = "groups",
+    params(
+        ("group" = String, Path, description = "Group id, percent-encoded."),
+        ("topic" = Option<String>, Query, description = "Only offsets of this topic."),
+        ("page_size" = Option<usize>, Query, minimum = 1, maximum = 1000,
+            description = "Page size, 1 to 1000. Default 100."),
+        ("page_token" = Option<String>, Query, description = "The previous `nextPageToken`.")
+    ),
+    responses(
+        (status = 200, body = GroupOffsets),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+        (status = 503, body = Problem, content_type = "application/problem+json")
+    )
+)]
+pub(crate) async fn offsets(
+    State(app): State<App>,
+    Segments(group): Segments<String>,
+    uri: Uri,
+) -> Result<Response, Problem> {
+    let asked = uri.clone();
+    let mut page = app.beside(move |app| page(app, group, &asked)).await??;
+    let key = |one: &GroupOffset| (one.topic.clone(), one.partition);
+    let unknown = page.offsets.iter().filter(|one| one.lag.is_none());
+    let theirs = elsewhere(&app, unknown.map(key).collect(), -1).await;
+    for one in &mut page.offsets {
+        if let Some(state) = theirs.get(&key(one)) {
+            one.lag = Some(lag(one.offset, state.high_watermark));
+            one.lag_to_last_stable = Some(lag(one.offset, state.last_stable_offset));
+        }
+    }
+    Ok(listed(&uri, page.next_page_token.as_ref(), &page))
+}
+
+pub(crate) fn lag(offset: i64, end: i64) -> i64 {
+    end.saturating_sub(offset).max(0)
+}
+
+fn page(app: &App, group: String, uri: &Uri) -> Result<GroupOffsets, Problem> {
+    let params = Params::read(uri, &["topic", "page_size", "page_token"])?;
+    let wanted = params.one("topic")?;
+    let is_wanted = |topic: &str| wanted.is_none_or(|wanted| wanted == topic);
+    let mut page = Page::new(params.page("name")?);
+    let table = app.txns.group(&group).map_err(Problem::group)?;
+    let table = table.ok_or_else(|| Problem::no_such(format!("group {group:?} does not exist")))?;
+    let topics = table.committed().iter();
+    for (topic, partitions) in topics.filter(|(topic, _)| is_wanted(topic)) {
+        for (partition, committed) in partitions {
+            // No legal name of a topic has a space.
+            let key = Key(0, format!("{topic} {partition:010}"));
+            page.offer(key, || {
+                let bounds = app.txns.bounds(topic, *partition);
+                let lag = |end| lag(committed.offset, end);
+                GroupOffset {
+                    topic: topic.to_string(),
+                    partition: *partition,
+                    offset: committed.offset,
+                    leader_epoch: committed.leader_epoch,
+                    metadata: committed.metadata.to_string(),
+                    commit_ms: committed.commit_ms,
+                    lag: bounds.map(|bounds| lag(bounds.high_watermark)),
+                    lag_to_last_stable: bounds.map(|bounds| lag(bounds.last_stable)),
+                    pending: is_pending(&table, topic, *partition),
+                }
+            });
+        }
+    }
+    let matched = page.matched;
+    let (offsets, next_page_token) = page.take("name");
+    Ok(GroupOffsets {
+        source: Source::owner(&*app.txns),
+        pending_count: table.staged().len(),
+        pending: pending(&table, &is_wanted),
+        group,
+        matched,
+        offsets,
+        next_page_token,
+    })
+}
+
+fn is_pending(table: &OffsetTable, topic: &str, partition: i32) -> bool {
+    let staged = table.staged().values();
+    staged.into_iter().any(|txn| {
+        let partitions = txn.offsets.get(topic);
+        partitions.is_some_and(|partitions| partitions.contains_key(&partition))
+    })
+}
+
+fn pending(table: &OffsetTable, is_wanted: &dyn Fn(&str) -> bool) -> Vec<PendingTxn> {
+    let mut pending = Vec::new();
+    for (pid, txn) in table.staged().iter().take(PENDING_SHOWN_MAX) {
+        let offsets: Vec<_> = staged_offsets(txn)
+            .filter(|it| is_wanted(&it.topic))
+            .collect();
+        if !offsets.is_empty() {
+            pending.push(PendingTxn {
+                producer_id: pid.0,
+                producer_epoch: txn.producer_epoch.0,
+                transactional_id: txn.transactional_id.clone(),
+                txn_seq: txn.txn_seq,
+                offsets,
+            });
+        }
+    }
+    pending
+}
+
+pub(super) fn staged_offsets(txn: &StagedTxn) -> impl Iterator<Item = PendingOffset> {
+    txn.offsets.iter().flat_map(|(topic, partitions)| {
+        partitions
+            .iter()
+            .map(move |(partition, staged)| PendingOffset {
+                topic: topic.to_string(),
+                partition: *partition,
+                offset: staged.offset,
+                leader_epoch: staged.leader_epoch,
+                metadata: staged.metadata.to_string(),
+            })
+    })
+}

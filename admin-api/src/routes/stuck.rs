@@ -1,0 +1,184 @@
+//! Transactions that block consumers, and the abort of a hanging one.
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::Uri;
+use serde::Deserialize;
+use utoipa::ToSchema;
+
+use super::Answer;
+use crate::audit::{Act, Effect};
+use crate::body::{Body, reason};
+use crate::explain::explain;
+use crate::model::{Findings, HangingAbort};
+use crate::query::{Params, Segments};
+use crate::stuck::{Search, find};
+use crate::{App, Problem};
+
+/// Healthy transactions hold partitions back too, but briefly.
+const MIN_AGE_MS: i64 = 5_000;
+
+/// List the transactions that block `read_committed` consumers, with causes and remedies.
+#[utoipa::path(
+    get,
+    path = "/api/v1/stuck",
+    tag = "transactions",
+    params(
+        ("min_age_ms" = Option<u64>, Query, description = "Least age, in ms. Default 5000."),
+        ("transactional_id" = Option<String>, Query, description = "Only this id."),
+        ("topic" = Option<String>, Query, description = "Only what blocks this topic."),
+        ("partition" = Option<u32>, Query, description = "Only partitions with this number.")
+    ),
+    responses(
+        (status = 200, body = Findings)
+    )
+)]
+pub(crate) async fn stuck(State(app): State<App>, uri: Uri) -> Answer<Findings> {
+    let params = Params::read(
+        &uri,
+        &["min_age_ms", "transactional_id", "topic", "partition"],
+    )?;
+    let search = Search {
+        min_age_ms: params.number("min_age_ms")?.unwrap_or(MIN_AGE_MS),
+        transactional_id: params.one("transactional_id")?.map(str::to_owned),
+        topic: params.one("topic")?.map(str::to_owned),
+        partition: params.number("partition")?,
+        ..Search::default()
+    };
+    find(&app, search).await.map(Json)
+}
+
+/// List hanging transactions: those that are open on a partition, and that no coordinator will end.
+#[utoipa::path(
+    get,
+    path = "/api/v1/hanging",
+    tag = "transactions",
+    params(
+        ("max_timeout_ms" = Option<u64>, Query,
+            description = "Leave out transactions that wrote within this many ms. Default 0.")
+    ),
+    responses(
+        (status = 200, body = Findings)
+    )
+)]
+pub(crate) async fn hanging(State(app): State<App>, uri: Uri) -> Answer<Findings> {
+    let age = Params::read(&uri, &["max_timeout_ms"])?.number("max_timeout_ms")?;
+    let search = Search {
+        min_age_ms: age.unwrap_or(0),
+        only_hanging: true,
+        ..Search::default()
+    };
+    find(&app, search).await.map(Json)
+}
+
+/// The body of a request to abort a hanging transaction.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(crate) struct HangingAbortRequest {
+    /// Offset of the transaction's first record on the partition.
+    start_offset: i64,
+    /// Reason for the audit log, at most 1,024 bytes. Required except in a dry run.
+    reason: Option<String>,
+}
+
+/// Abort a hanging transaction by writing an abort marker to one partition.
+///
+/// The response is 409 if the transaction is not hanging, and 412 if the producer has no open
+/// transaction at `startOffset`.
+#[utoipa::path(
+    post,
+    path = "/api/v1/topics/{topic}/partitions/{partition}/producers/{producer}/abort",
+    tag = "partitions",
+    params(
+        ("topic" = String, Path, description = "Topic name."),
+        ("partition" = i32, Path, description = "Partition number."),
+        ("producer" = i64, Path, description = "Producer id."),
+        ("dry_run" = Option<bool>, Query, description = "Report the effects without aborting.")
+    ),
+    request_body = HangingAbortRequest,
+    responses(
+        (status = 200, body = HangingAbort),
+        (status = 404, body = Problem, content_type = "application/problem+json"),
+        (status = 409, body = Problem, content_type = "application/problem+json"),
+        (status = 412, body = Problem, content_type = "application/problem+json"),
+        (status = 413, body = Problem, content_type = "application/problem+json"),
+        (status = 415, body = Problem, content_type = "application/problem+json")
+    )
+)]
+pub(crate) async fn abort(
+    State(app): State<App>,
+    Segments((topic, partition, pid)): Segments<(String, i32, i64)>,
+    uri: Uri,
+    body: Body<HangingAbortRequest>,
+) -> Answer<HangingAbort> {
+    let dry_run = Params::read(&uri, &["dry_run"])?.flag("dry_run")?;
+    let offset = body.content.start_offset;
+    let act = Act {
+        who: body.who,
+        action: if dry_run {
+            "abort-hanging-dry-run"
+        } else {
+            "abort-hanging"
+        },
+        target: Some(format!("{topic}-{partition} offset {offset}")),
+        reason: reason(body.content.reason)?,
+        ..Act::default()
+    };
+    let within = app.clone();
+    let audited = async move {
+        let done = if dry_run || act.reason.is_some() {
+            abort_hanging(&within, (&topic, partition), (pid, offset), dry_run).await
+        } else {
+            Err(Problem::invalid("reason", "is required for the audit log"))
+        };
+        let (effect, status, outcome) = match &done {
+            Ok(done) => (Effect::Changed, 200, &*done.outcome),
+            Err(why) if why.status() >= 500 => (Effect::Unknown, why.status(), why.detail()),
+            Err(why) => (Effect::Nothing, why.status(), why.detail()),
+        };
+        let effect = if dry_run { Effect::Nothing } else { effect };
+        (within.audit).note(within.txns.now_ms(), act, effect, status, outcome);
+        done
+    };
+    app.to_the_end(audited).await?.map(Json)
+}
+
+/// The producer's state is read before the coordinators are asked, and the marker is written only
+/// if that state is unchanged. So the marker cannot end records that a coordinator may commit.
+async fn abort_hanging(
+    app: &App,
+    at: (&str, i32),
+    (pid, offset): (i64, i64),
+    dry_run: bool,
+) -> Result<HangingAbort, Problem> {
+    let mut seen = None;
+    app.txns.partition(at.0, at.1, &mut |producers| {
+        let open = producers
+            .open_txns()
+            .find(|it| (it.1.0, it.0) == (pid, offset));
+        seen = open.and_then(|(_, pid)| producers.producer(pid).cloned());
+    })?;
+    let view = explain(app, at.0.to_owned(), at.1).await?;
+    let mut open = view.open_transactions.into_iter();
+    let open = open.find(|it| (it.producer_id, it.first_offset) == (pid, offset));
+    let (Some(seen), Some(transaction)) = (seen, open) else {
+        let why = format!("producer {pid} has no open transaction at offset {offset}");
+        return Err(Problem::changed(why));
+    };
+    if transaction.standing != "hanging" {
+        let standing = &transaction.standing;
+        return Err(Problem::conflict(format!(
+            "the transaction is not hanging; its standing is {standing}"
+        )));
+    }
+    if !dry_run {
+        app.txns.data().abort_hanging(at, pid, seen).await?;
+    }
+    Ok(HangingAbort {
+        source: view.source,
+        dry_run,
+        outcome: if dry_run { "would-abort" } else { "aborted" }.to_owned(),
+        transaction,
+        held_back: view.high_watermark - offset,
+    })
+}

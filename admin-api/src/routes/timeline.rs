@@ -1,0 +1,167 @@
+//! The timeline of one transaction: the coordinator's history, and what its partitions and groups
+//! remember.
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::Uri;
+use coordinator::machine::txn::{Trace, TxnEntry, TxnState, shown};
+use coordinator::volume::format::HistoryLine;
+use serde::{Deserialize, Serialize};
+
+use super::Answer;
+use super::detail::find;
+use crate::model::{HistoryEntry, Lane, Source, Timeline, is_active};
+use crate::peers::Query;
+use crate::query::{Params, Segments};
+use crate::{App, Problem};
+
+/// Partitions that get a lane, and groups.
+const LANES_MAX: usize = 100;
+
+/// The lanes of a transaction whose times are wanted.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(crate) struct Wanted {
+    lanes: Vec<Lane>,
+    pid: i64,
+    txn_seq: u64,
+    is_active: bool,
+}
+
+impl Wanted {
+    /// What this broker remembers of each lane.
+    pub(crate) fn traces(&self, app: &App) -> Vec<Option<Trace>> {
+        let (data, pid, seq, is_active) = (app.txns.data(), self.pid, self.txn_seq, self.is_active);
+        let trace = |lane: &Lane| match lane.partition {
+            Some(partition) => data.trace((&lane.name, partition), pid, seq, is_active),
+            None => data.groups()?.trace(&lane.name, pid, seq, is_active),
+        };
+        self.lanes.iter().map(trace).collect()
+    }
+}
+
+/// The first lanes, and the number of all.
+fn lanes<'a>(
+    partitions: impl Iterator<Item = (&'a str, i32)>,
+    groups: impl Iterator<Item = &'a str>,
+) -> (Vec<Lane>, usize) {
+    let lane = |name: &str, partition| Lane {
+        name: name.to_owned(),
+        partition,
+        ..Lane::default()
+    };
+    let (mut partitions, mut groups) = (partitions.fuse(), groups.fuse());
+    let first = partitions.by_ref().take(LANES_MAX);
+    let mut lanes: Vec<_> = first.map(|(topic, n)| lane(topic, Some(n))).collect();
+    lanes.extend(groups.by_ref().take(LANES_MAX).map(|it| lane(it, None)));
+    let count = lanes.len() + partitions.count() + groups.count();
+    (lanes, count)
+}
+
+/// The timeline without the times of its lanes, and the producer id. `entry` is given if its
+/// transaction is the wanted one; `lines` are that transaction's transitions.
+fn outline(
+    source: Source,
+    txn_seq: u64,
+    entry: Option<&TxnEntry>,
+    lines: &[&HistoryLine],
+) -> Option<(Timeline, i64)> {
+    let last = |is: fn(&HistoryLine) -> bool| lines.iter().copied().rfind(|line| is(line));
+    let began = last(|it| it.to == TxnState::Ongoing);
+    let decided = last(|it| it.to.prepared().is_some());
+    let completed = last(|it| it.from.prepared().is_some() && it.to.completed().is_some());
+    let now = entry.map(shown);
+    let (pid, (lanes, lane_count)) = match (decided.or(completed), &now) {
+        (Some(line), _) => {
+            let topics = line.partitions.iter();
+            let all = topics.flat_map(|it| it.partitions.iter().map(|n| (&*it.topic, *n)));
+            (line.pid, lanes(all, line.groups.iter().map(String::as_str)))
+        }
+        (None, Some(now)) => {
+            let topics = now.partitions.iter();
+            let all = topics.flat_map(|(topic, all)| all.iter().map(move |n| (&**topic, *n)));
+            (now.pid.0, lanes(all, now.groups.iter().map(|it| &**it)))
+        }
+        (None, None) => return None,
+    };
+    let state = now.as_ref().map(|now| now.state);
+    let mut states = decided
+        .or(completed)
+        .map(|it| it.to)
+        .into_iter()
+        .chain(state);
+    let start_ms = began.map(|it| it.ts).or(now.and_then(|now| now.start_ms));
+    let timeline = Timeline {
+        source,
+        txn_seq,
+        active: completed.is_none() && state.is_some_and(is_active)
+            || entry.is_some_and(TxnEntry::is_gated),
+        start_ms: start_ms.or(decided.or(completed).map(|it| it.ts))?,
+        decision_ms: decided.map(|it| it.ts),
+        commit: states.find_map(|it| it.prepared().or(it.completed())),
+        reason: decided.map(|line| HistoryEntry::of(line, None).text),
+        complete_ms: completed.map(|it| it.ts),
+        lane_count,
+        lanes,
+    };
+    Some((timeline, pid))
+}
+
+/// Get the timeline of a transaction: its decision, and its first write and marker on each
+/// partition and group.
+#[utoipa::path(
+    get,
+    path = "/api/v1/transactions/{id}/timeline",
+    tag = "transactions",
+    params(
+        ("id" = String, Path, description = "Transactional id, percent-encoded."),
+        ("txn_seq" = Option<u64>, Query, description = "The transaction. Default: the latest.")
+    ),
+    responses(
+        (status = 200, body = Timeline),
+        (status = 404, body = Problem, content_type = "application/problem+json")
+    )
+)]
+pub(crate) async fn timeline(
+    State(app): State<App>,
+    Segments(id): Segments<String>,
+    uri: Uri,
+) -> Answer<Timeline> {
+    let wanted: Option<u64> = Params::read(&uri, &["txn_seq"])?.number("txn_seq")?;
+    let entry = find(&app, &id)?;
+    let txn_seq = wanted.unwrap_or(entry.txn_seq);
+    let history = app.txns.history(&id).await.map_err(Problem::later)?;
+    // An id that expired and came back counts its transactions from the start again.
+    let life = history.lines.rsplit(|line| line.cause == "expired").next();
+    let lines = life
+        .into_iter()
+        .flatten()
+        .filter(|it| it.txn_seq == txn_seq);
+    let (lines, source) = (lines.collect::<Vec<_>>(), Source::owner(&*app.txns));
+    let entry = Some(&entry).filter(|entry| entry.txn_seq == txn_seq);
+    let (mut timeline, pid) = outline(source, txn_seq, entry, &lines).ok_or_else(|| {
+        Problem::no_such(format!(
+            "the history of {id:?} has no transaction {txn_seq}"
+        ))
+    })?;
+    let wanted = Wanted {
+        lanes: timeline.lanes.clone(),
+        pid,
+        txn_seq,
+        is_active: timeline.active,
+    };
+    let own = wanted.traces(&app);
+    let (parts, _) = app
+        .ask_others::<Vec<Option<Trace>>>(Query::Traces(wanted))
+        .await;
+    for traces in parts.into_iter().chain([own]) {
+        for (lane, trace) in timeline.lanes.iter_mut().zip(traces) {
+            if let Some((ms, offset)) = trace.and_then(|it| it.first) {
+                (lane.first_write_ms, lane.first_offset) = (Some(ms), offset);
+            }
+            if let Some((ms, offset)) = trace.and_then(|it| it.marker) {
+                (lane.marker_ms, lane.marker_offset) = (Some(ms), offset);
+            }
+        }
+    }
+    Ok(Json(timeline))
+}
