@@ -34,6 +34,7 @@ use store_adapter::volume::{Reserve, SpaceWatch, Volume, VolumeError};
 use crate::app::admin::Transactions;
 pub use crate::app::cluster::Sharing;
 use crate::broker::link::Link;
+use crate::broker::txns::activity::TimedSlots;
 use crate::broker::txns::history::History;
 use crate::broker::txns::hold::Holds;
 use crate::broker::txns::{self, NodeHomes, QueuePasses, start_passes};
@@ -220,7 +221,6 @@ impl Running {
         let producer_ids = Arc::new(ProducerIds::start(&env, config.broker_id, block_file));
         let fences = start_fences(&env, &node, &config.broker).await;
         let passes = queue_passes(&env, &node, &offsets);
-        let files: Arc<dyn SlotFiles> = node.txn_files();
         let ids = Arc::clone(&producer_ids);
         let version = transaction_version(&node.view().features);
         let txn_config = TxnConfig {
@@ -228,6 +228,11 @@ impl Running {
             ..config.broker.txns.clone()
         };
         let history = History::start(&env, node.volume(), node.txn_slots());
+        let files: Arc<dyn SlotFiles> = Arc::new(TimedSlots {
+            files: node.txn_files(),
+            activity: Arc::clone(&history.activity),
+            env: env.clone(),
+        });
         let holds = Holds::new(&env);
         let mut ports = txns::ports(ids, fences.clone(), &passes, history.clone());
         if let Some(link) = &link {

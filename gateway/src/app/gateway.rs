@@ -221,7 +221,8 @@ impl Gateway {
             &journal,
         )
         .await?;
-        let metrics = Arc::new(Metrics::new(&sources(&config, &running, &space, &journal)));
+        let metrics = Metrics::new(&sources(&config, &running, &space, &journal));
+        let metrics = Arc::new(metrics.with_transactions(&running.history.activity.metrics));
         let shared = shared(&env, &config, &running, &metrics);
         let health = Health::new(HealthParts {
             env: env.clone(),

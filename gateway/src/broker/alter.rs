@@ -198,6 +198,11 @@ impl Broker {
         self.topic_defaults.read().clone()
     }
 
+    /// The dynamic configs that apply to this broker.
+    pub(crate) fn dynamic_configs(&self) -> Configs {
+        self.topic_defaults().own.clone()
+    }
+
     /// What was set of brokers while they ran, as it is in force.
     pub(crate) fn broker_configs(&self) -> Arc<BrokerConfigs> {
         self.topic_defaults().configs.clone()

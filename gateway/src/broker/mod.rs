@@ -291,7 +291,11 @@ impl Broker {
         self.stopping.cancelled()
     }
 
-    /// The same, for tasks that outlive the broker.
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.stopping.is_cancelled()
+    }
+
+    /// Like [`Broker::stopping`], for tasks that outlive the broker.
     pub(crate) fn when_stopping(&self) -> impl Future<Output = ()> + Send + 'static {
         self.stopping.clone().cancelled_owned()
     }

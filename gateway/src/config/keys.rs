@@ -191,6 +191,18 @@ const KEYS: &[Key] = &[
         "A file that contains the bearer token for the admin port, 16 to 1024 bytes long.",
     ),
     used(
+        "admin.record.contents.enable",
+        Kind::Bool,
+        "true",
+        "Whether the console and the admin API show the keys, values and headers of records.",
+    ),
+    used(
+        "admin.partition.metrics.enable",
+        Kind::Bool,
+        "true",
+        "Whether `/metrics` has series for each topic, partition and consumer group.",
+    ),
+    used(
         "enable.faults",
         Kind::Bool,
         "false",

@@ -5,11 +5,13 @@
 //! label ever comes from a client: client ids and transactional ids would be unbounded.
 
 mod compaction;
+mod copies;
 mod errors;
 mod history;
+mod txns;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 
 use coordinator::machine::producer::Verdict;
 use coordinator::service::groups::OffsetCounters;
@@ -23,11 +25,13 @@ use store_adapter::journal::JournalCounters;
 use store_adapter::store::StoreError;
 use store_adapter::volume::SyncCounters;
 
+use self::copies::{HistoryMetrics, JournalMetrics, OffsetMetrics, VolumeMetrics};
 use crate::protocol::api::{ApiResponse, api_table};
 pub use crate::protocol::error_name::name as error_name;
 
 pub use compaction::{Compacted, Compactions};
 pub use history::HistoryCounters;
+pub(crate) use txns::TxnMetrics;
 
 type Label = (&'static str, &'static str);
 type ErrorLabels = [(&'static str, String); 2];
@@ -215,128 +219,6 @@ impl Sources {
     }
 }
 
-/// Copies of [`SyncCounters`], brought up to date when they are shown.
-#[derive(Debug)]
-struct VolumeMetrics {
-    source: Arc<SyncCounters>,
-    syncs: Family<[Label; 1], Counter>,
-}
-
-impl VolumeMetrics {
-    fn new(source: &Arc<SyncCounters>, r: &mut Registry) -> Self {
-        let syncs = Family::default();
-        r.register("volume_syncs", "Volume fsyncs, by kind", syncs.clone());
-        let source = Arc::clone(source);
-        Self { source, syncs }
-    }
-
-    fn refresh(&self) {
-        let SyncCounters { files, directories } = &*self.source;
-        for (kind, count) in [("file", files), ("directory", directories)] {
-            copy(count, &self.syncs.get_or_create_owned(&[("kind", kind)]));
-        }
-    }
-}
-
-/// Copies of [`HistoryCounters`], brought up to date when they are shown.
-#[derive(Debug)]
-struct HistoryMetrics {
-    source: Arc<HistoryCounters>,
-    lost: Family<[Label; 1], Counter>,
-}
-
-impl HistoryMetrics {
-    fn new(source: &Arc<HistoryCounters>, r: &mut Registry) -> Self {
-        let lost = Family::default();
-        let help = "State transitions that were not recorded in the transaction history";
-        r.register("txn_history_lost", help, lost.clone());
-        let source = Arc::clone(source);
-        Self { source, lost }
-    }
-
-    fn refresh(&self) {
-        let HistoryCounters { dropped, failed } = &*self.source;
-        for (cause, count) in [("queue", dropped), ("volume", failed)] {
-            copy(count, &self.lost.get_or_create_owned(&[("cause", cause)]));
-        }
-    }
-}
-
-/// Copies of [`JournalCounters`], brought up to date when they are shown.
-#[derive(Debug)]
-struct JournalMetrics {
-    source: Arc<JournalCounters>,
-    syncs: Counter,
-    rounds: Counter,
-    bytes: Counter,
-    read_bytes: Counter,
-    failed_reads: Counter,
-}
-
-/// Brings a copy up to date.
-fn copy(from: &AtomicU64, to: &Counter) {
-    to.inner()
-        .store(from.load(Ordering::Relaxed), Ordering::Relaxed);
-}
-
-/// Copies of [`OffsetCounters`], brought up to date when they are shown.
-#[derive(Debug)]
-struct OffsetMetrics {
-    source: Arc<OffsetCounters>,
-    writes: Counter,
-    failed: Counter,
-}
-
-impl OffsetMetrics {
-    fn new(source: &Arc<OffsetCounters>, r: &mut Registry) -> Self {
-        Self {
-            source: Arc::clone(source),
-            writes: counter(
-                r,
-                "offset_writes",
-                "Successful writes of consumer group files",
-                None,
-            ),
-            failed: counter(
-                r,
-                "offset_writes_failed",
-                "Writes of consumer group files that failed or have an unknown outcome",
-                None,
-            ),
-        }
-    }
-
-    fn refresh(&self) {
-        copy(&self.source.writes, &self.writes);
-        copy(&self.source.failed_writes, &self.failed);
-    }
-}
-
-impl JournalMetrics {
-    fn new(source: Option<&Arc<JournalCounters>>, r: &mut Registry) -> Option<Self> {
-        let bytes = Some(Unit::Bytes);
-        let read = "Bytes read from journal files for readers, including gaps between batches";
-        let written = "Bytes written to the journal by group commits";
-        let failed = "Failed reads of journal files";
-        Some(Self {
-            source: Arc::clone(source?),
-            syncs: counter(r, "journal_syncs", "Journal file fsyncs", None),
-            rounds: counter(r, "journal_commits", "Journal group commits", None),
-            bytes: counter(r, "journal_written", written, bytes.clone()),
-            read_bytes: counter(r, "journal_read", read, bytes),
-            failed_reads: counter(r, "journal_reads_failed", failed, None),
-        })
-    }
-
-    fn refresh(&self) {
-        copy(&self.source.syncs, &self.syncs);
-        copy(&self.source.rounds, &self.rounds);
-        copy(&self.source.bytes, &self.bytes);
-        copy(&self.source.read_bytes, &self.read_bytes);
-        copy(&self.source.failed_reads, &self.failed_reads);
-    }
-}
-
 impl Metrics {
     /// Registers everything.
     pub fn new(sources: &Sources) -> Self {
@@ -400,6 +282,11 @@ impl Metrics {
             errors,
             registry,
         }
+    }
+
+    pub(crate) fn with_transactions(mut self, txns: &TxnMetrics) -> Self {
+        txns.register(&mut self.registry);
+        self
     }
 
     /// The handles of `key`; all keys that are not offered share one.
@@ -500,6 +387,8 @@ fn gauge(r: &mut Registry, name: &str, help: &str, unit: Option<Unit>) -> Gauge 
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::Ordering;
+
     use kafka_protocol::messages::ApiVersionsResponse;
 
     use super::*;

@@ -7,7 +7,8 @@ use store_adapter::batch::{Batch, StampedBatch};
 use store_adapter::store::{Append, Op};
 use tokio::sync::oneshot;
 
-use super::lane::{Entry, Work};
+use super::inspect::Step;
+use super::lane::{Durable, Entry, Work};
 use super::{AppendError, Opening, Partition, State, Status};
 use crate::protocol::admitted::Admitted;
 
@@ -152,7 +153,12 @@ impl Partition {
         admitted: Admitted,
     ) -> Ticket {
         let (base_offset, last_offset) = (meta.base_offset, meta.last_offset);
-        let bytes = stamped.total_len() as u64;
+        let batch = Durable {
+            base_offset,
+            last_offset,
+            bytes: stamped.total_len() as u64,
+            step: Step::of(&meta),
+        };
         state.producers.queue(meta);
         state.next_offset = last_offset + 1;
         let commit = self.deps.store.submit(vec![Op::Append(Append {
@@ -164,9 +170,7 @@ impl Partition {
         })]);
         let work = Work::Append {
             commit,
-            base_offset,
-            last_offset,
-            bytes,
+            batch,
             _admitted: admitted,
         };
         self.hand_over(state, work)

@@ -9,6 +9,7 @@ use store_adapter::runtime::{BoxFuture, Env};
 use store_adapter::store::{Commit, StoreError};
 use tokio::sync::{mpsc, oneshot};
 
+use super::inspect::Step;
 use super::{AppendError, Appended, Partition, Status, Visible};
 use crate::protocol::admitted::Admitted;
 
@@ -18,9 +19,7 @@ pub(super) enum Work {
     /// A queued batch.
     Append {
         commit: Commit,
-        base_offset: i64,
-        last_offset: i64,
-        bytes: u64,
+        batch: Durable,
         /// Held until the commit is known, whether anybody still waits for it or not.
         _admitted: Admitted,
     },
@@ -81,22 +80,9 @@ async fn apply(entry: Entry) {
     let outcome = match work {
         Work::Append {
             commit,
-            base_offset,
-            last_offset,
-            bytes,
+            batch,
             _admitted,
-        } => {
-            let committed = commit.await;
-            partition.committed(
-                generation,
-                committed,
-                Durable {
-                    base_offset,
-                    last_offset,
-                    bytes,
-                },
-            )
-        }
+        } => partition.committed(generation, commit.await, batch),
         Work::Duplicate {
             original,
             _admitted,
@@ -112,12 +98,13 @@ async fn apply(entry: Entry) {
     answer.send(outcome).unwrap_or_default();
 }
 
-/// A batch whose commit is known.
+/// What is applied of a batch when it is durable.
 #[derive(Debug, Clone, Copy)]
-struct Durable {
-    base_offset: i64,
-    last_offset: i64,
-    bytes: u64,
+pub(super) struct Durable {
+    pub(super) base_offset: i64,
+    pub(super) last_offset: i64,
+    pub(super) bytes: u64,
+    pub(super) step: Option<Step>,
 }
 
 impl Partition {
@@ -146,6 +133,9 @@ impl Partition {
             return Err(error.into());
         }
         state.producers.commit_through(batch.last_offset);
+        if let Some(step) = batch.step {
+            state.trace(step, batch.base_offset);
+        }
         state.unsaved.add(batch.bytes);
         let high_watermark = batch.last_offset + 1;
         let last_stable = state.producers.last_stable_offset(high_watermark);

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use coordinator::machine::producer::{BatchMeta, MarkerInfo, MarkerVerdict};
+use coordinator::machine::producer::{BatchMeta, MarkerInfo, MarkerVerdict, ProducerEntry};
 use store_adapter::control::EndTxnMarker;
 use store_adapter::fault::{Fault, planted};
 use store_adapter::ids::{ProducerEpoch, ProducerId};
 
-use super::{AppendError, Appended, Partition, Ticket};
+use super::{AppendError, Appended, Partition, State, Ticket};
 use crate::protocol::admitted::Admitted;
 
 /// The end of a transaction, as its coordinator orders it.
@@ -33,6 +33,29 @@ impl Partition {
     /// ([`AppendError::StaleEpoch`]) and one of a coordinator that was replaced
     /// ([`AppendError::CoordinatorFenced`]).
     pub fn append_marker(self: &Arc<Self>, marker: Marker) -> Ticket {
+        self.queue_marker(&mut self.state.lock(), marker)
+    }
+
+    /// Queues an abort marker for a producer, unless its state is no longer `seen`.
+    pub(crate) fn abort_unchanged(
+        self: &Arc<Self>,
+        producer_id: ProducerId,
+        seen: &ProducerEntry,
+    ) -> Option<Ticket> {
+        let marker = Marker {
+            producer_id,
+            producer_epoch: seen.epoch,
+            commit: false,
+            coordinator_epoch: seen.coordinator_epoch.max(0),
+            txn_seq: None,
+        };
+        let mut state = self.state.lock();
+        let is_unchanged = state.producers.producer(producer_id) == Some(seen)
+            && !state.producers.has_queued(producer_id);
+        is_unchanged.then(|| self.queue_marker(&mut state, marker))
+    }
+
+    fn queue_marker(self: &Arc<Self>, state: &mut State, marker: Marker) -> Ticket {
         let now_ms = self.deps.env.clock.wall_ms();
         let Marker {
             producer_id: id,
@@ -52,7 +75,6 @@ impl Partition {
             txn_seq,
         };
         let batch = record.to_batch(id, epoch, now_ms);
-        let mut state = self.state.lock();
         if let Err(error) = state.may_append() {
             return Ticket::Ready(Err(error));
         }
@@ -64,11 +86,11 @@ impl Partition {
                 state.guards.marker(id, epoch);
                 let stamped = batch.stamp(state.next_offset, self.epoch());
                 let meta = BatchMeta::from_header(stamped.header(), now_ms, Some(info));
-                self.queue(&mut state, stamped, meta, Admitted::default())
+                self.queue(state, stamped, meta, Admitted::default())
             }
             MarkerVerdict::Durable => Ticket::Ready(Ok(self.written_before())),
             MarkerVerdict::Queued => {
-                self.wait_behind(&state, self.written_before(), Admitted::default())
+                self.wait_behind(state, self.written_before(), Admitted::default())
             }
             MarkerVerdict::StaleEpoch => self.refuse(AppendError::StaleEpoch, Admitted::default()),
             MarkerVerdict::CoordinatorFenced => {

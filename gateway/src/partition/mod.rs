@@ -19,6 +19,7 @@ mod epochs;
 mod error;
 mod guard;
 mod import;
+mod inspect;
 mod judge;
 mod lane;
 #[cfg(test)]
@@ -42,6 +43,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use coordinator::machine::producer::ProducerStates;
+use coordinator::machine::txn::Traces;
 use coordinator::service::fences::FenceTable;
 use parking_lot::Mutex;
 use store_adapter::ids::{LeaderEpoch, LogId};
@@ -62,6 +64,7 @@ pub use epochs::EpochEnd;
 pub use error::{AppendError, ReadError};
 pub use guard::{Guard, Opening};
 pub(crate) use import::ImportError;
+pub(crate) use inspect::Fate;
 pub use judge::UNPACKED_ON_WORKER_MAX;
 pub use lane::Lane;
 pub use marker::Marker;
@@ -109,6 +112,7 @@ struct State {
     missing: i64,
     /// This broker has become the leader, and is opening the partition.
     taking_over: bool,
+    traces: Traces,
 }
 
 impl State {
@@ -202,7 +206,9 @@ impl Partition {
 
     /// Drops producers whose last append is older than `producer.id.expiration.ms`.
     pub fn expire_producers(&self, now_ms: i64) {
-        self.state.lock().producers.expire(now_ms);
+        let state = &mut *self.state.lock();
+        state.producers.expire(now_ms);
+        (state.traces).retain(|pid| state.producers.producer(pid).is_some());
     }
 
     /// Why its storage does not serve it, if it does not.

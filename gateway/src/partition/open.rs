@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use coordinator::machine::producer::{BatchMeta, Image, MarkerInfo, ProducerStates};
+use coordinator::machine::txn::Traces;
 use coordinator::volume::format::Restored;
 use parking_lot::Mutex;
 use store_adapter::batch::{BatchHeader, IMPORTED_EPOCH};
@@ -93,6 +94,7 @@ impl Partition {
                 taking_over: false,
                 unsaved: Unsaved::new(Arc::clone(&deps.snapshot_pace)),
                 aborted_forgotten: 0,
+                traces: Traces::default(),
             }),
             deps,
             visible: watch::Sender::new(Visible::default()),

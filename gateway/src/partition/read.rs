@@ -317,7 +317,8 @@ impl Partition {
         let (offset, timestamp) = if is_short || header.is_log_append_time() {
             search(&batch.bytes)
         } else {
-            self.apart(batch.bytes.clone(), search).await
+            let bytes = batch.bytes.clone();
+            self.apart(move || search(&bytes)).await?
         }?;
         Some(ListedOffset {
             offset,
@@ -326,23 +327,22 @@ impl Partition {
         })
     }
 
-    /// Not on a worker, and few at a time: the batch may have to be unpacked.
-    async fn apart(
+    /// Runs a job that may decompress a batch: not on a worker, and few at a time.
+    pub(crate) async fn apart<T: Send + 'static>(
         &self,
-        batch: Bytes,
-        search: impl Fn(&Bytes) -> Option<(i64, i64)> + Send + 'static,
-    ) -> Option<(i64, i64)> {
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
         let unpacking = Arc::clone(&self.deps.unpacking);
         let permit = unpacking.acquire_owned().await.ok()?;
         let (answer, found) = oneshot::channel();
-        let search = Box::pin(async move {
-            let found = search(&batch);
+        let job = Box::pin(async move {
+            let found = job();
             drop(permit);
             // The asker may have gone.
             answer.send(found).unwrap_or_default();
         });
-        drop(self.deps.env.runtime.spawn_io("find-time", search));
-        found.await.ok().flatten()
+        drop(self.deps.env.runtime.spawn_io("unpack", job));
+        found.await.ok()
     }
 
     /// What was found, if a reader of this isolation sees it.

@@ -3,6 +3,9 @@
 //! It has a thread of its own: a process whose workers are wedged must still be able to say so.
 
 mod cluster;
+mod config;
+mod data;
+mod records;
 mod transactions;
 
 use std::collections::BTreeSet;

@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use admin_api::views::{
-    Bounds, BoxFuture, ClusterViews, HistoryView, HoldView, IdPattern, Job, KafkaCode, Look,
-    NoPartition, PartitionView, Pass,
+    Bounds, BoxFuture, ClusterViews, DataViews, HistoryView, HoldView, IdPattern, Job, KafkaCode,
+    Look, NoPartition, PartitionView, Pass,
 };
 use admin_api::{Faults, TxnViews};
 use coordinator::machine::group::GroupError;
@@ -19,23 +19,22 @@ use coordinator::service::txns::{SlotGap, Txns};
 use coordinator::volume::format::{FencesFile, IdBlockFile};
 use futures_util::StreamExt;
 use futures_util::stream;
-use kafka_protocol::protocol::StrBytes;
 use store_adapter::ids::{ProducerEpoch, ProducerId};
 use store_adapter::runtime::Env;
 use store_adapter::volume::Volume;
 use tokio::sync::{mpsc, oneshot};
 
 use super::cluster::Cluster;
+use super::data::{Data, found};
 use crate::app::boot::Running;
 use crate::app::sockets::host_and_port;
+use crate::broker::Broker;
 use crate::broker::txns::history::History;
 use crate::broker::txns::hold::{Hold, Holds};
-use crate::broker::{Broker, NoTopic};
 use crate::handlers::error_code;
 use crate::handlers::list_transactions;
 use crate::layers::faults::Injector;
 use crate::metrics::error_name;
-use crate::partition::Partition;
 
 /// Ids that one pass takes care of.
 const PASS_MAX: usize = 10_000;
@@ -54,6 +53,7 @@ pub(crate) struct Transactions {
     faults: Option<Arc<Injector>>,
     files: IoTask,
     cluster: Option<Cluster>,
+    data: Data,
     /// What takes long, for a thread of its own.
     jobs: mpsc::Sender<Job>,
 }
@@ -68,25 +68,9 @@ impl Transactions {
             faults,
             files: IoTask::start(env, running.node.volume()),
             cluster: Cluster::of(&running.broker),
+            data: Data::of(running),
             jobs: start_worker(env),
         })
-    }
-
-    fn found(&self, topic: &str, partition: i32) -> Result<Arc<Partition>, NoPartition> {
-        if !self.broker.valid_topic_name(topic) {
-            return Err(NoPartition::UnknownTopic);
-        }
-        let name = StrBytes::from_string(topic.to_owned());
-        let hosted = self
-            .broker
-            .find_topic(&name)
-            .map_err(|reason| match reason {
-                NoTopic::Unknown => NoPartition::UnknownTopic,
-                NoTopic::Damaged => NoPartition::Damaged,
-            })?;
-        let partition = hosted.partition(partition);
-        let partition = partition.ok_or(NoPartition::UnknownPartition)?;
-        partition.map_err(|error| NoPartition::Unavailable(error.to_string()))
     }
 }
 
@@ -142,6 +126,10 @@ impl TxnViews for Transactions {
         self.broker.txns().visit(look)
     }
 
+    fn visit_active(&self, look: &mut dyn FnMut(&Arc<str>, &TxnEntry)) -> Vec<SlotGap> {
+        self.broker.txns().visit_active(look)
+    }
+
     fn transaction(&self, id: &str) -> Result<Option<TxnEntry>, TxnError> {
         self.broker.txns().describe(id)
     }
@@ -169,7 +157,7 @@ impl TxnViews for Transactions {
         partition: i32,
         look: Look<'_>,
     ) -> Result<PartitionView, NoPartition> {
-        let partition = self.found(topic, partition)?;
+        let partition = found(&self.broker, topic, partition)?;
         let (visible, ()) = partition.look(look);
         Ok(PartitionView {
             topic_id: partition.id().topic.to_string(),
@@ -182,7 +170,7 @@ impl TxnViews for Transactions {
     }
 
     fn bounds(&self, topic: &str, partition: i32) -> Option<Bounds> {
-        let visible = self.found(topic, partition).ok()?.visible();
+        let visible = found(&self.broker, topic, partition).ok()?.visible();
         Some(Bounds {
             high_watermark: visible.high_watermark,
             last_stable: visible.last_stable,
@@ -192,8 +180,7 @@ impl TxnViews for Transactions {
     fn held_back(&self, max: usize) -> (Vec<(String, i32)>, usize) {
         let mut found = Vec::new();
         let mut count = 0;
-        // A mirror's open transactions belong to its source.
-        for topic in self.broker.topics().iter().filter(|topic| !topic.is_mirror) {
+        for topic in &self.broker.topics() {
             for (index, partition) in (0..).zip(&topic.partitions) {
                 let visible = partition.visible();
                 if visible.last_stable < visible.high_watermark && partition.elsewhere().is_none() {
@@ -287,6 +274,10 @@ impl TxnViews for Transactions {
 
     fn cluster(&self) -> Option<&dyn ClusterViews> {
         Some(self.cluster.as_ref()?)
+    }
+
+    fn data(&self) -> &dyn DataViews {
+        &self.data
     }
 }
 

@@ -1,10 +1,13 @@
 //! Wake-up hints. The polls alone finish every transaction; hints make that take milliseconds.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use coordinator::machine::txn::Fence;
 use coordinator::service::txns::{Done, FenceSink, MarkerQueue, TxnPorts};
 use coordinator::volume::format::MarkerQueueFile;
+use parking_lot::Mutex;
 use store_adapter::ids::{BrokerId, ProducerEpoch};
 use tokio::sync::Notify;
 
@@ -18,6 +21,8 @@ pub(crate) struct Wakes {
     pub(crate) settle: Arc<Notify>,
     pub(crate) fences: Arc<Notify>,
     pub(crate) reconcile: Arc<Notify>,
+    /// When each poll of other brokers' files last succeeded, by the monotonic clock.
+    pub(crate) polled: Mutex<BTreeMap<&'static str, Duration>>,
 }
 
 /// Ports that send a hint after each write that another broker waits for.

@@ -20,6 +20,7 @@ use store_adapter::runtime::Env;
 use store_adapter::volume::{Volume, VolumeError, VolumeFile, VolumePath};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
+use super::activity::{Activity, Event};
 pub use crate::metrics::HistoryCounters;
 
 /// Transitions that wait for the io task; further ones are lost.
@@ -52,8 +53,7 @@ pub struct HistoryRead {
 #[derive(Debug)]
 struct Record {
     slot: u32,
-    id: Arc<str>,
-    at: Box<Transition>,
+    event: Arc<Event>,
     /// Given back when it is written.
     room: OwnedSemaphorePermit,
 }
@@ -72,6 +72,7 @@ pub struct History {
     room: Arc<Semaphore>,
     owned: Arc<Mutex<BTreeMap<u32, OwnerEpoch>>>,
     counters: Arc<HistoryCounters>,
+    pub(crate) activity: Arc<Activity>,
 }
 
 impl History {
@@ -95,6 +96,7 @@ impl History {
             room: Arc::new(Semaphore::new(QUEUE_NAMES_MAX)),
             owned,
             counters,
+            activity: Arc::new(Activity::new(env.clock.wall_ms())),
         })
     }
 
@@ -129,11 +131,16 @@ impl HistorySink for History {
             // every other id: what ends the transaction has them.
             return;
         }
-        let names = u32::try_from(names(transition).min(QUEUE_NAMES_MAX)).unwrap_or(u32::MAX);
+        let event = Arc::new(Event {
+            id: transactional_id.into(),
+            transition: transition.clone(),
+            names: names(transition),
+        });
+        self.activity.record(Arc::clone(&event));
+        let names = u32::try_from(event.names.min(QUEUE_NAMES_MAX)).unwrap_or(u32::MAX);
         let sent = match Arc::clone(&self.room).try_acquire_many_owned(names) {
             Ok(room) => {
-                let (id, at) = (transactional_id.into(), Box::new(transition.clone()));
-                let record = Record { slot, id, at, room };
+                let record = Record { slot, event, room };
                 self.orders.try_send(Order::Record(record)).is_ok()
             }
             Err(_) => false,
@@ -141,6 +148,10 @@ impl HistorySink for History {
         if !sent {
             self.counters.dropped.fetch_add(1, Ordering::Relaxed);
         }
+    }
+
+    fn completed(&self, commit: bool, duration_ms: i64) {
+        self.activity.completed(commit, duration_ms);
     }
 }
 
@@ -199,8 +210,9 @@ impl Keeper {
         let mut taken = Some(first);
         let mut next = None;
         let mut rooms = Vec::new();
-        while let Some(Record { slot, id, at, room }) = taken.take() {
-            match HistoryLine::of(&id, &at).encode() {
+        while let Some(Record { slot, event, room }) = taken.take() {
+            let id = &event.id;
+            match HistoryLine::of(id, &event.transition).encode() {
                 Ok(line) => lines.entry(slot).or_default().push(line.into()),
                 Err(error) => {
                     tracing::warn!(%error, %id, "failed to encode a transaction history entry");

@@ -208,6 +208,10 @@ impl HistorySink for Held<dyn HistorySink> {
         self.0.learn(transactional_id, transition.pid);
         self.1.record(slot, transactional_id, transition);
     }
+
+    fn completed(&self, commit: bool, duration_ms: i64) {
+        self.1.completed(commit, duration_ms);
+    }
 }
 
 #[cfg(test)]

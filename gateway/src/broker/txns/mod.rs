@@ -1,6 +1,7 @@
 //! What carries out the decisions of the transaction coordinator on this broker: markers into the
 //! partitions it leads, decisions of staged offsets, fences, the queues of other brokers, history.
 
+pub(crate) mod activity;
 pub(crate) mod hints;
 pub mod history;
 pub mod hold;

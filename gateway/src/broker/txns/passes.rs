@@ -33,12 +33,19 @@ const LOADING_MAX: Duration = Duration::from_millis(400);
 /// Between two tests of the connections to other brokers.
 const PING: Duration = Duration::from_secs(2);
 
+const FENCES: &str = "fences";
+const MARKERS: &str = "markers";
+const CONFIRMATIONS: &str = "confirmations";
+
 /// Ids that a pass works on, some of them since an earlier turn.
 type Busy = Arc<Mutex<BTreeSet<Arc<str>>>>;
 
 /// Starts the passes of a broker; they end when it stops. Each waits for what is its own only.
 pub fn start_passes(broker: &Arc<Broker>, queues: QueuePasses) {
     let (config, wakes) = (broker.config(), broker.wakes());
+    for kind in [FENCES, MARKERS, CONFIRMATIONS] {
+        note_poll(broker, kind);
+    }
     let by_clock = |interval| (interval, Arc::default());
     let busy = Busy::default();
     every(
@@ -155,6 +162,11 @@ fn every<F>(
     drop(turns);
 }
 
+fn note_poll(broker: &Broker, kind: &'static str) {
+    let now = broker.env().clock.monotonic();
+    broker.wakes().polled.lock().insert(kind, now);
+}
+
 async fn ping(broker: Arc<Broker>) {
     if let Some(link) = broker.cluster_link() {
         link.ping().await;
@@ -203,8 +215,9 @@ async fn expire(broker: Arc<Broker>, busy: Busy) {
 /// Looks at what other brokers have fenced.
 async fn fences(broker: Arc<Broker>) {
     let uses = Arc::new(broker.txns().clone());
-    if let Err(error) = broker.fences().poll(uses).await {
-        tracing::warn!(%error, "failed to refresh the list of fenced producers");
+    match broker.fences().poll(uses).await {
+        Ok(()) => note_poll(&broker, FENCES),
+        Err(error) => tracing::warn!(%error, "failed to refresh the list of fenced producers"),
     }
 }
 
@@ -219,6 +232,7 @@ async fn settle(broker: Arc<Broker>, queues: QueuePasses, busy: Busy) {
         }
     })
     .await;
+    note_poll(&broker, CONFIRMATIONS);
 }
 
 /// Looks at what other brokers have given to this one. Each producer's is carried out by a task of
@@ -238,6 +252,7 @@ async fn receive(broker: Arc<Broker>, queues: QueuePasses) {
     };
     match queues.receive_then(done).await {
         Ok(received) => {
+            note_poll(&broker, MARKERS);
             for work in received {
                 drop(spawn(&broker, "txn-received", work));
             }

@@ -1,0 +1,164 @@
+//! What the admin API sees of topics, groups, configuration and recent activity.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use admin_api::Problem;
+use admin_api::views::{
+    BoxFuture, ConfigEntry, DataViews, LedPartition, NoPartition, Record, Topic,
+};
+use coordinator::machine::producer::ProducerEntry;
+use coordinator::machine::txn::Trace;
+use coordinator::service::groups::Groups;
+use coordinator::volume::format::HistoryLine;
+use kafka_protocol::protocol::StrBytes;
+use store_adapter::ids::ProducerId;
+
+use super::{config, records};
+use crate::app::boot::Running;
+use crate::broker::txns::activity::Activity;
+use crate::broker::{Broker, HostedTopic, NoTopic};
+use crate::partition::Partition;
+
+#[derive(Debug)]
+pub(super) struct Data {
+    broker: Arc<Broker>,
+    activity: Arc<Activity>,
+}
+
+impl Data {
+    pub(super) fn of(running: &Running) -> Self {
+        Self {
+            broker: Arc::clone(&running.broker),
+            activity: Arc::clone(&running.history.activity),
+        }
+    }
+}
+
+fn hosted(broker: &Broker, topic: &str) -> Result<Arc<HostedTopic>, NoPartition> {
+    if !broker.valid_topic_name(topic) {
+        return Err(NoPartition::UnknownTopic);
+    }
+    let hosted = broker.find_topic(&StrBytes::from_string(topic.to_owned()));
+    hosted.map_err(|reason| match reason {
+        NoTopic::Unknown => NoPartition::UnknownTopic,
+        NoTopic::Damaged => NoPartition::Damaged,
+    })
+}
+
+/// A partition that this broker leads.
+pub(super) fn found(
+    broker: &Broker,
+    topic: &str,
+    partition: i32,
+) -> Result<Arc<Partition>, NoPartition> {
+    let partition = hosted(broker, topic)?.partition(partition);
+    let partition = partition.ok_or(NoPartition::UnknownPartition)?;
+    partition.map_err(|error| NoPartition::Unavailable(error.to_string()))
+}
+
+fn topic_of(hosted: &HostedTopic) -> Topic {
+    let mut topic = Topic::default();
+    topic.name = hosted.name.to_string();
+    topic.id = hosted.id.to_string();
+    topic.partition_count = i32::try_from(hosted.partitions.len()).unwrap_or(i32::MAX);
+    topic.mirror = hosted.is_mirror;
+    topic.configs.clone_from(&hosted.configs);
+    topic
+}
+
+impl DataViews for Data {
+    fn topic_names(&self) -> Vec<String> {
+        let topics = self.broker.topics();
+        topics.iter().map(|it| it.name.to_string()).collect()
+    }
+
+    fn topic(&self, name: &str) -> Result<Topic, NoPartition> {
+        hosted(&self.broker, name).map(|it| topic_of(&it))
+    }
+
+    fn led(&self, topic: &str) -> Vec<LedPartition> {
+        let Ok(topic) = hosted(&self.broker, topic) else {
+            return Vec::new();
+        };
+        let numbers = (0..).map_while(|number| Some((number, topic.partition(number)?)));
+        let led = numbers.filter_map(|(number, partition)| {
+            let (visible, since) = partition.ok()?.held_since();
+            let mut led = LedPartition::default();
+            led.partition = number;
+            led.log_start_offset = visible.log_start;
+            led.last_stable_offset = visible.last_stable;
+            led.high_watermark = visible.high_watermark;
+            led.held_since_ms = since;
+            Some(led)
+        });
+        led.collect()
+    }
+
+    fn groups(&self) -> Option<&Groups> {
+        Some(self.broker.groups())
+    }
+
+    fn trace(&self, at: (&str, i32), pid: i64, txn_seq: u64, is_active: bool) -> Option<Trace> {
+        let partition = found(&self.broker, at.0, at.1).ok()?;
+        partition.trace(ProducerId(pid), txn_seq, is_active)
+    }
+
+    fn records(
+        &self,
+        at: (&str, i32),
+        offsets: std::ops::Range<i64>,
+        limit: usize,
+    ) -> BoxFuture<'_, Result<(Vec<Record>, i64), Problem>> {
+        let partition = found(&self.broker, at.0, at.1);
+        Box::pin(async move { records::read(&*partition?, offsets, limit).await })
+    }
+
+    fn abort_hanging(
+        &self,
+        at: (&str, i32),
+        pid: i64,
+        seen: ProducerEntry,
+    ) -> BoxFuture<'_, Result<(), Problem>> {
+        let partition = found(&self.broker, at.0, at.1);
+        Box::pin(async move {
+            let ticket = partition?.abort_unchanged(ProducerId(pid), &seen);
+            let ticket = ticket.ok_or_else(|| {
+                Problem::changed("the producer has written in the meantime; nothing was aborted")
+            })?;
+            let written = ticket.outcome().await.map(drop);
+            written.map_err(|error| Problem::later(format!("failed to write the marker: {error}")))
+        })
+    }
+
+    fn config(&self) -> Vec<ConfigEntry> {
+        let (settings, dynamic) = (
+            &self.broker.config().settings,
+            self.broker.dynamic_configs(),
+        );
+        config::entries(settings, &dynamic)
+    }
+
+    fn setting(&self, key: &str) -> Option<String> {
+        Some(self.broker.config().settings.get(key).value)
+    }
+
+    fn events(&self, from: u64) -> Option<(Vec<HistoryLine>, u64)> {
+        let (events, next) = self.activity.events(from);
+        let lines = events
+            .iter()
+            .map(|it| HistoryLine::of(&it.id, &it.transition));
+        (!self.broker.is_stopping()).then(|| (lines.collect(), next))
+    }
+
+    fn outcomes(&self) -> Vec<(i64, [u64; 2])> {
+        self.activity.outcomes()
+    }
+
+    fn poll_ages(&self) -> Vec<(&'static str, Duration)> {
+        let now = self.broker.env().clock.monotonic();
+        let polled = self.broker.wakes().polled.lock();
+        let age = |(kind, at): (&&'static str, &Duration)| (*kind, now.saturating_sub(*at));
+        polled.iter().map(age).collect()
+    }
+}

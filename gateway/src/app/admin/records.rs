@@ -1,0 +1,107 @@
+//! Decodes a partition's records for the admin API.
+
+use std::ops::Range;
+
+use admin_api::Problem;
+use admin_api::views::Record;
+use store_adapter::batch::{BatchHeader, HEADER_LEN};
+use store_adapter::compression::{UNPACKED_MAX, unpack};
+use store_adapter::records::Records;
+use store_adapter::store::StoredBatch;
+
+use crate::partition::{Fate, Partition, ReadError};
+
+const READ_BYTES: usize = 256 << 10;
+/// A page ends early after this many decompressed bytes.
+const PAGE_BYTES_MAX: usize = 32 << 20;
+
+struct Page {
+    records: Vec<Record>,
+    limit: usize,
+    /// The offsets that are still wanted.
+    left: Range<i64>,
+    bytes: usize,
+}
+
+impl Page {
+    fn is_done(&self) -> bool {
+        self.records.len() >= self.limit || self.left.is_empty() || self.bytes >= PAGE_BYTES_MAX
+    }
+
+    fn add(&mut self, batch: &StoredBatch, fate: Fate) -> Result<(), Box<dyn std::error::Error>> {
+        let header = BatchHeader::read(&batch.bytes)?;
+        let plain = unpack(&header, &batch.bytes.slice(HEADER_LEN..), UNPACKED_MAX)?;
+        for record in Records::unpacked(&header, &plain)? {
+            let record = record?;
+            let offset = batch.base_offset + i64::from(record.offset_delta);
+            if self.is_done() {
+                return Ok(());
+            }
+            if !self.left.contains(&offset) {
+                continue;
+            }
+            self.left.start = offset + 1;
+            let mut shown = match fate {
+                Fate::Marker(commit) => Record::marker(offset, commit),
+                Fate::Committed => Record::new(offset, "committed"),
+                Fate::Aborted => Record::new(offset, "aborted"),
+                Fate::Open => Record::new(offset, "open"),
+            };
+            shown.timestamp_ms = record.timestamp;
+            shown.transactional = header.is_transactional();
+            let has_producer = header.producer_id.0 >= 0;
+            shown.producer_id = has_producer.then_some(header.producer_id.0);
+            shown.producer_epoch = has_producer.then_some(header.producer_epoch.0);
+            if !header.is_control() {
+                let first = Some(header.base_sequence).filter(|first| first.0 >= 0);
+                shown.sequence = first.map(|first| first.plus(record.offset_delta).0);
+                shown.set_contents(record.key, record.value, record.headers());
+            }
+            self.records.push(shown);
+        }
+        self.left.start = self.left.start.max(batch.last_offset + 1);
+        self.bytes += HEADER_LEN + plain.len();
+        Ok(())
+    }
+
+    fn add_all(mut self, batches: &[(StoredBatch, Fate)]) -> Result<Self, Problem> {
+        if batches.is_empty() {
+            self.left.start = self.left.end;
+        }
+        for (batch, fate) in batches {
+            if self.is_done() {
+                break;
+            }
+            self.add(batch, *fate).map_err(|error| {
+                let (first, next) = (batch.base_offset, batch.last_offset + 1);
+                let why = format!("failed to decode offset {first}: {error}; try offset {next}");
+                Problem::unavailable("Damaged", why)
+            })?;
+        }
+        Ok(self)
+    }
+}
+
+/// Up to `limit` records, and the offset to continue from.
+pub(super) async fn read(
+    partition: &Partition,
+    offsets: Range<i64>,
+    limit: usize,
+) -> Result<(Vec<Record>, i64), Problem> {
+    let mut page = Page {
+        records: Vec::new(),
+        limit,
+        left: offsets,
+        bytes: 0,
+    };
+    while !page.is_done() {
+        let read = partition.read_fates(page.left.start, page.left.end, READ_BYTES);
+        let batches = read.await.map_err(|error| match error {
+            ReadError::OffsetOutOfRange => Problem::later("the records were deleted meanwhile"),
+            error => Problem::later(format!("failed to read the partition: {error}")),
+        })?;
+        let added = partition.apart(move || page.add_all(&batches)).await;
+        page = added.ok_or_else(|| Problem::later("failed to start a thread"))??;
+    }
+    Ok((page.records, page.left.start))
+}

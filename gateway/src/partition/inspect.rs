@@ -1,0 +1,124 @@
+//! What the admin API asks of a partition: when its transactions wrote, and what became of each
+//! batch.
+
+use coordinator::machine::producer::{AbortedTxn, BatchMeta, MarkerInfo, ProducerStates};
+use coordinator::machine::txn::Trace;
+use store_adapter::batch::BatchHeader;
+use store_adapter::control::EndTxnMarker;
+use store_adapter::ids::ProducerId;
+use store_adapter::store::StoredBatch;
+
+use super::{Partition, ReadError, State, Visible};
+
+/// A batch or marker of a transaction.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Step {
+    pid: ProducerId,
+    at_ms: i64,
+    marker: Option<MarkerInfo>,
+}
+
+impl Step {
+    pub(super) fn of(batch: &BatchMeta) -> Option<Self> {
+        batch.is_transactional.then_some(Self {
+            pid: batch.producer_id,
+            at_ms: batch.append_ms,
+            marker: batch.marker,
+        })
+    }
+}
+
+impl State {
+    /// Notes a step that has just become durable.
+    pub(super) fn trace(&mut self, step: Step, offset: i64) {
+        let written = (step.at_ms, Some(offset));
+        if let Some(marker) = step.marker {
+            self.traces.end(step.pid, marker.txn_seq, written);
+        } else if first_offset(&self.producers, step.pid) == Some(offset) {
+            self.traces.begin(step.pid, written);
+        }
+    }
+}
+
+fn first_offset(producers: &ProducerStates, pid: ProducerId) -> Option<i64> {
+    producers.producer(pid)?.current_txn_first_offset
+}
+
+/// What became of a batch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Fate {
+    /// Also for a batch outside any transaction.
+    Committed,
+    Aborted,
+    Open,
+    /// A control batch, and whether it commits if it is a transaction marker.
+    Marker(Option<bool>),
+}
+
+impl Fate {
+    fn of(batch: &StoredBatch, producers: &ProducerStates, aborted: &[AbortedTxn]) -> Self {
+        let (header, offset) = (BatchHeader::read(&batch.bytes), batch.base_offset);
+        let pid = match header {
+            Ok(header) if header.is_control() => {
+                return Self::Marker(EndTxnMarker::read(&batch.bytes).map(|it| it.commit));
+            }
+            Ok(header) if header.is_transactional() => header.producer_id,
+            _ => return Self::Committed,
+        };
+        let covers = |txn: &AbortedTxn| {
+            txn.producer_id == pid && (txn.first_offset..txn.last_offset).contains(&offset)
+        };
+        if first_offset(producers, pid).is_some_and(|first| first <= offset) {
+            Self::Open
+        } else if aborted.iter().any(covers) {
+            Self::Aborted
+        } else {
+            Self::Committed
+        }
+    }
+}
+
+impl Partition {
+    pub(crate) fn trace(&self, pid: ProducerId, txn_seq: u64, is_active: bool) -> Option<Trace> {
+        self.state.lock().traces.get(pid, txn_seq, is_active)
+    }
+
+    /// The bounds, and when the transaction at the last stable offset first wrote. If this process
+    /// did not see that write, the time is that of the transaction's latest one.
+    pub(crate) fn held_since(&self) -> (Visible, Option<i64>) {
+        let state = self.state.lock();
+        let since = state.producers.open_txns().next().and_then(|(first, pid)| {
+            let traced = state.traces.open(pid).filter(|(_, at)| *at == Some(first));
+            let latest = state.producers.producer(pid)?.last_append_ms;
+            Some(traced.map_or(latest, |(ms, _)| ms))
+        });
+        (self.visible(), since)
+    }
+
+    /// Whole batches of `from..upto` with their fates: about `max_bytes`, and at least one.
+    pub(crate) async fn read_fates(
+        &self,
+        from: i64,
+        upto: i64,
+        max_bytes: usize,
+    ) -> Result<Vec<(StoredBatch, Fate)>, ReadError> {
+        loop {
+            let forgotten = self.state.lock().aborted_forgotten;
+            let batches = self.deps.store.read(self.id, from, max_bytes, upto).await?;
+            let end = batches.last().map_or(from, |batch| batch.last_offset + 1);
+            let state = self.state.lock();
+            // A trim or a compaction that overtook the read has dropped aborted transactions.
+            if from < self.visible().log_start {
+                return Err(ReadError::OffsetOutOfRange);
+            }
+            if state.aborted_forgotten == forgotten {
+                let aborted = state.producers.aborted(from, end);
+                let with_fate = |batch| {
+                    let fate = Fate::of(&batch, &state.producers, &aborted);
+                    (batch, fate)
+                };
+                return Ok(batches.into_iter().map(with_fate).collect());
+            }
+        }
+    }
+}
