@@ -582,6 +582,7 @@ fn a_log_for_people_warns_once_of_each_key_without_effect_and_ends_with_the_bann
          durability  records are synced to disk before they are acknowledged \
          (flush.policy=fsync)\n  \
          PLAINTEXT   advertised as {kafka}\n  \
+         console     http://{admin}/\n  \
          admin       http://{admin}/readyz?verbose  http://{admin}/metrics\n\n  \
          echo hello | kcat -P -b {kafka} -t greetings -X enable.idempotence=true\n",
         env!("CARGO_PKG_VERSION")

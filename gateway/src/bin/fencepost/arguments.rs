@@ -11,6 +11,7 @@ use gateway::config::{
 use crate::commands::completions::Completions;
 use crate::commands::configuration::{CheckConfig, Configuration};
 use crate::commands::consume::Consume;
+use crate::commands::demo::Demo;
 use crate::commands::doctor::Doctor;
 use crate::commands::fault::Fault;
 use crate::commands::group::Group;
@@ -46,11 +47,13 @@ pub(super) enum Command {
     Config(Configuration),
     /// Print the records of a topic
     Consume(Consume),
+    /// Run a throw-away broker with sample traffic and a stuck consumer, to try the console
+    Demo(Demo),
     /// Diagnose client connection problems, such as unreachable advertised addresses
     Doctor(Doctor),
     /// Run an application under faults, and check that its output stays exactly-once
     Drill(Drill),
-    /// Inject faults into a broker's requests
+    /// Inject faults into the requests of a broker started with --enable-faults
     Fault(Fault),
     /// Manage consumer groups and their offsets
     Group(Group),
@@ -79,6 +82,9 @@ pub(super) struct Serve {
     /// When ready, print the addresses as one line of JSON (useful with port 0)
     #[arg(long)]
     pub(super) print_addresses: bool,
+    /// Write a random token to the file of --admin-token-file if that file does not exist
+    #[arg(long)]
+    pub(super) generate_admin_token: bool,
     /// Validate the configuration and exit, like check-config
     #[arg(long)]
     pub(super) check_config: bool,

@@ -33,6 +33,7 @@ fn main() -> ExitCode {
         Command::Completions(completions) => output::finish(Ok(completions.script())),
         Command::Config(config) => output::finish(config.run()),
         Command::Consume(consume) => ask(consume.run()),
+        Command::Demo(demo) => output::finish(demo.run()),
         Command::Doctor(doctor) => ask(doctor.run()),
         Command::Group(group) => ask(group.run()),
         Command::Health(health) => ask(health.run()),

@@ -1,7 +1,8 @@
-//! One question to an admin port.
+//! One HTTP request to an admin port.
 
 use std::error::Error as _;
 use std::io;
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use http_body_util::BodyExt;
@@ -16,8 +17,8 @@ use tokio::net::TcpStream;
 
 use crate::output::Failure;
 
-/// Longest answer that is read, bytes.
-const ANSWER_LEN_MAX: u64 = 1 << 20;
+/// Longest response that is read, bytes.
+const ANSWER_LEN_MAX: u64 = 8 << 20;
 
 /// An answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,16 +50,31 @@ pub(crate) async fn send(
     body: String,
     patience: Duration,
 ) -> Result<Answer, Failure> {
-    let env = Env::real();
-    let late = env.clock.sleep(patience);
-    tokio::select! {
+    let (late, mut text) = (Env::real().clock.sleep(patience), Vec::new());
+    let keep = |chunk: &[u8]| {
+        text.extend_from_slice(chunk);
+        ControlFlow::Continue(())
+    };
+    let (status, headers) = tokio::select! {
         biased;
-        answer = Box::pin(ask(address, head, body)) => answer,
+        head = Box::pin(stream(address, (head, body), ANSWER_LEN_MAX, keep)) => head,
         () = late => Err(Failure::TimedOut(format!("{address}: no response within {patience:?}"))),
-    }
+    }?;
+    Ok(Answer {
+        status,
+        headers,
+        body: String::from_utf8_lossy(&text).into_owned(),
+    })
 }
 
-async fn ask(address: &str, head: Builder, body: String) -> Result<Answer, Failure> {
+/// Passes the body of a response to `take` as it arrives, and returns its status and headers. At
+/// most `len_max` bytes are read.
+pub(crate) async fn stream(
+    address: &str,
+    (head, body): (Builder, String),
+    len_max: u64,
+    take: impl FnMut(&[u8]) -> ControlFlow<()>,
+) -> Result<(u16, HeaderMap), Failure> {
     let failed = |why: &dyn std::fmt::Display| {
         Failure::Unreachable(format!("failed to reach the admin port {address}: {why}"))
     };
@@ -69,37 +85,32 @@ async fn ask(address: &str, head: Builder, body: String) -> Result<Answer, Failu
         .header(CONNECTION, "close")
         .body(body)
         .map_err(|error| failed(&error))?;
-    let answer = exchange(stream, request).await;
+    let (reader, writer) = stream.into_split();
+    let limited = tokio::io::join(reader.take(len_max), writer);
+    let answer = exchange(limited, request, take).await;
     answer.map_err(|error| match io_cause(&error) {
         Some(cause) => failed(cause),
         None => failed(&"not an HTTP response; check that this is the admin port"),
     })
 }
 
-/// Sends `request` and reads at most [`ANSWER_LEN_MAX`] bytes of the response.
 async fn exchange(
-    stream: impl AsyncRead + AsyncWrite,
+    stream: impl AsyncRead + AsyncWrite + Unpin,
     request: Request<String>,
-) -> hyper::Result<Answer> {
-    let (reader, writer) = tokio::io::split(stream);
-    let limited = TokioIo::new(tokio::io::join(reader.take(ANSWER_LEN_MAX), writer));
-    let (mut sender, connection) = http1::handshake(limited).await?;
+    mut take: impl FnMut(&[u8]) -> ControlFlow<()>,
+) -> hyper::Result<(u16, HeaderMap)> {
+    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
     let response = async move {
         let (head, mut frames) = sender.send_request(request).await?.into_parts();
-        let mut body = Vec::new();
         while let Some(frame) = frames.frame().await {
-            match frame {
-                Ok(frame) => body.extend_from_slice(&frame.into_data().unwrap_or_default()),
+            match frame.map(|frame| take(&frame.into_data().unwrap_or_default())) {
+                Ok(ControlFlow::Continue(())) => {}
                 // The status is still valid if the size limit or the server cut the body short.
-                Err(error) if is_truncation(&error) => break,
-                Err(error) => return Err(error),
+                Err(error) if !is_truncation(&error) => return Err(error),
+                _ => break,
             }
         }
-        Ok(Answer {
-            status: head.status.as_u16(),
-            headers: head.headers,
-            body: String::from_utf8_lossy(&body).into_owned(),
-        })
+        Ok((head.status.as_u16(), head.headers))
     };
     // Connection errors also fail the response, so the connection's own result is redundant.
     let (answer, _closed) = tokio::join!(response, connection);
@@ -169,8 +180,8 @@ mod tests {
 
     #[tokio::test]
     async fn long_response_is_truncated() {
-        let head = "HTTP/1.1 200 OK\r\nContent-Length: 2000000\r\n\r\n";
-        let response = head.to_owned() + &"x".repeat(2_000_000);
+        let head = "HTTP/1.1 200 OK\r\nContent-Length: 9000000\r\n\r\n";
+        let response = head.to_owned() + &"x".repeat(9_000_000);
         let answer = get_from_mock(&response).await.unwrap();
         assert_eq!((head.len() + answer.body.len()) as u64, ANSWER_LEN_MAX);
     }

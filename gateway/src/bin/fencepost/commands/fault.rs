@@ -1,17 +1,11 @@
 //! `fencepost fault`: injects faults through the admin API.
 
-use std::path::PathBuf;
-use std::time::Duration;
-
 use clap::{Args, Subcommand};
-use gateway::config::read_text;
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
-use hyper::{Method, Request};
+use hyper::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::health;
-use crate::client::http;
+use crate::client::admin::{Admin, AdminArgs};
 use crate::output::{Failure, Format, Row, help, render};
 
 /// Arguments of `fencepost fault`.
@@ -19,13 +13,8 @@ use crate::output::{Failure, Format, Row, help, render};
 pub(crate) struct Fault {
     #[command(subcommand)]
     verb: Verb,
-    /// Admin address of a broker started with --enable-faults [default: admin.listen from the
-    /// environment, or 127.0.0.1:9644]
-    #[arg(long, global = true, value_name = "HOST:PORT")]
-    admin: Option<String>,
-    /// File containing the admin API token
-    #[arg(long, global = true, value_name = "FILE")]
-    admin_token_file: Option<PathBuf>,
+    #[command(flatten)]
+    admin: AdminArgs,
     /// Output format
     #[arg(long, global = true, value_enum, default_value_t)]
     format: Format,
@@ -131,57 +120,21 @@ impl Row for Active {
 }
 
 /// The faults of one broker.
-#[derive(Debug)]
-pub(super) struct Admin {
-    pub(super) address: String,
-    pub(super) token: Option<String>,
-}
-
 impl Admin {
     pub(super) async fn add(&self, rule: &impl Serialize) -> Result<Active, Failure> {
         let body = serde_json::to_string(rule).unwrap_or_default();
-        self.parse(self.call(Method::POST, "", body).await?)
+        self.parse(self.call(Method::POST, "faults", body).await?)
     }
 
     pub(super) async fn list(&self) -> Result<Vec<Active>, Failure> {
-        let list = self.call(Method::GET, "", String::new()).await?;
-        self.parse(list["faults"].clone())
+        self.parse(self.get("faults").await?["faults"].clone())
     }
 
     pub(super) async fn remove(&self, id: u64) -> Result<(), Failure> {
-        self.call(Method::DELETE, &format!("/{id}"), String::new())
+        let path = format!("faults/{id}");
+        self.call(Method::DELETE, &path, String::new())
             .await
             .map(drop)
-    }
-
-    fn parse<T: serde::de::DeserializeOwned>(&self, body: Value) -> Result<T, Failure> {
-        serde_json::from_value(body).map_err(|error| {
-            Failure::Refused(format!(
-                "unexpected response from {}: {error}",
-                self.address
-            ))
-        })
-    }
-
-    async fn call(&self, method: Method, path: &str, body: String) -> Result<Value, Failure> {
-        let mut head = Request::builder()
-            .method(method)
-            .uri(format!("/api/v1/faults{path}"))
-            .header(CONTENT_TYPE, "application/json");
-        if let Some(token) = &self.token {
-            head = head.header(AUTHORIZATION, format!("Bearer {token}"));
-        }
-        let response = http::send(&self.address, head, body, Duration::from_secs(10)).await?;
-        let body: Value = serde_json::from_str(&response.body).unwrap_or_default();
-        let detail = body["detail"].as_str().unwrap_or("unexpected response");
-        match response.status {
-            200..300 => Ok(body),
-            400 => Err(Failure::Usage(detail.to_owned())),
-            status => Err(Failure::Refused(format!(
-                "{}: {detail} ({status})",
-                self.address
-            ))),
-        }
     }
 }
 
@@ -191,14 +144,7 @@ impl Fault {
         if self.format == Format::Help {
             return help::<Active>();
         }
-        let token = self.admin_token_file.map(|path| match read_text(&path, 1) {
-            Ok(token) => Ok(token.trim().to_owned()),
-            Err(error) => Err(Failure::Usage(format!("{}: {error}", path.display()))),
-        });
-        let admin = Admin {
-            address: self.admin.unwrap_or_else(health::own),
-            token: token.transpose()?,
-        };
+        let admin = self.admin.open()?;
         match self.verb {
             Verb::Add(rule) => render(&[admin.add(&rule).await?], self.format),
             Verb::List => render(&admin.list().await?, self.format),

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use clap::Args;
-use gateway::config::{Settings, read_environment};
 use serde::Serialize;
 
+use crate::client::admin::own_address;
 use crate::client::http::{self, Answer};
 use crate::output::{Failure, Format, Row, help, or_dash, render};
 
@@ -75,7 +75,7 @@ impl Health {
         if self.format == Format::Help {
             return help::<Checked>();
         }
-        let address = self.admin.clone().unwrap_or_else(own);
+        let address = self.admin.clone().unwrap_or_else(own_address);
         let patience = Duration::from_millis(self.timeout);
         let checks = if self.ready {
             ready(&address, patience).await?
@@ -89,20 +89,6 @@ impl Health {
         }
         Ok(shown)
     }
-}
-
-/// The admin port of a broker with this environment.
-pub(super) fn own() -> String {
-    let mut settings = Settings::default();
-    read_environment(&mut settings, crate::arguments::environment());
-    let bound = settings.get("admin.listen").value;
-    // An address that is bound, but names no host.
-    for (any, loopback) in [("0.0.0.0:", "127.0.0.1:"), ("[::]:", "[::1]:")] {
-        if let Some(port) = bound.strip_prefix(any) {
-            return format!("{loopback}{port}");
-        }
-    }
-    bound
 }
 
 async fn live(address: &str, patience: Duration) -> Result<Vec<Checked>, Failure> {

@@ -4,6 +4,7 @@
 pub(crate) mod completions;
 pub(crate) mod configuration;
 pub(crate) mod consume;
+pub(crate) mod demo;
 pub(crate) mod doctor;
 pub(crate) mod fault;
 pub(crate) mod group;

@@ -64,7 +64,8 @@ fn text(config: &Config, addresses: &Addresses) -> String {
     let admin = &addresses.admin;
     let rest = write!(
         text,
-        "  admin       http://{admin}/readyz?verbose  http://{admin}/metrics\n\n  \
+        "  console     http://{admin}/\n  \
+         admin       http://{admin}/readyz?verbose  http://{admin}/metrics\n\n  \
          echo hello | kcat -P -b {reach} -t greetings -X enable.idempotence=true\n\n"
     );
     rest.unwrap_or_default();

@@ -8,6 +8,7 @@ mod banner;
 mod logfmt;
 pub(crate) mod logging;
 mod targets;
+mod token;
 
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -32,6 +33,9 @@ pub(crate) fn run(arguments: &Serve) -> ExitCode {
     }
     let sources = &arguments.sources;
     let configured = sources.settings(environment()).and_then(|settings| {
+        if arguments.generate_admin_token {
+            token::generate(&settings)?;
+        }
         let config = sources.config(&settings)?;
         logging::start(&config, &settings)?;
         Ok(config)

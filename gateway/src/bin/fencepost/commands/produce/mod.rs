@@ -5,8 +5,8 @@
 
 pub(crate) mod batch;
 mod input;
-mod sender;
-mod session;
+pub(crate) mod sender;
+pub(crate) mod session;
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -347,7 +347,7 @@ impl Run<'_> {
 
     /// Ends the transaction, and says what was written.
     async fn finish(
-        self,
+        mut self,
         client: &mut Client,
         outcome: Result<(), Broken>,
     ) -> Result<String, Failure> {

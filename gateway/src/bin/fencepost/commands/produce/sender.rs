@@ -37,8 +37,8 @@ pub(super) struct Acked {
 
 /// Why not everything was acknowledged.
 #[derive(Debug)]
-pub(super) struct Unacked {
-    pub(super) why: Failure,
+pub(crate) struct Unacked {
+    pub(crate) why: Failure,
     /// Number of the first record that was not acknowledged.
     pub(super) record: u64,
     /// Whether it is certain that it was not written.
@@ -47,9 +47,9 @@ pub(super) struct Unacked {
 
 /// The way to the partitions of a topic.
 #[derive(Debug)]
-pub(super) struct Sender {
+pub(crate) struct Sender {
     topic: String,
-    session: Session,
+    pub(crate) session: Session,
     cluster: Cluster,
     sequences: BTreeMap<i32, Sequence>,
     acked: BTreeMap<i32, Acked>,
@@ -64,7 +64,7 @@ enum Verdict {
 }
 
 impl Sender {
-    pub(super) fn new(topic: &str, session: Session, cluster: Cluster) -> Self {
+    pub(crate) fn new(topic: &str, session: Session, cluster: Cluster) -> Self {
         Self {
             topic: topic.to_owned(),
             session,
@@ -86,12 +86,12 @@ impl Sender {
     }
 
     /// Ends the transaction, if there is one.
-    pub(super) async fn end(&self, client: &mut Client, commit: bool) -> Result<(), Failure> {
+    pub(crate) async fn end(&mut self, client: &mut Client, commit: bool) -> Result<(), Failure> {
         self.session.end(client, commit).await
     }
 
     /// Sends batches, by partition, until all are acknowledged.
-    pub(super) async fn send(
+    pub(crate) async fn send(
         &mut self,
         client: &mut Client,
         batches: BTreeMap<i32, Pending>,

@@ -23,9 +23,9 @@ const END_KEEPS_EPOCH: i16 = 4;
 
 /// A producer that brokers know.
 #[derive(Debug)]
-pub(super) struct Session {
-    pub(super) producer: Producer,
-    pub(super) transactional_id: Option<String>,
+pub(crate) struct Session {
+    pub(crate) producer: Producer,
+    pub(crate) transactional_id: Option<String>,
     topic: String,
     /// Partitions that the transaction has.
     added: BTreeSet<i32>,
@@ -33,7 +33,7 @@ pub(super) struct Session {
 
 impl Session {
     /// Begins one; `transaction` is an id with a timeout in milliseconds.
-    pub(super) async fn begin(
+    pub(crate) async fn begin(
         client: &mut Client,
         topic: &str,
         transaction: Option<(&str, i32)>,
@@ -71,7 +71,7 @@ impl Session {
     }
 
     /// Puts partitions into the transaction, if there is one and they are not in it yet.
-    pub(super) async fn add(
+    pub(crate) async fn add(
         &mut self,
         client: &mut Client,
         partitions: impl IntoIterator<Item = i32>,
@@ -108,11 +108,11 @@ impl Session {
     }
 
     /// Ends the transaction, if there is one with records.
-    pub(super) async fn end(&self, client: &mut Client, commit: bool) -> Result<(), Failure> {
+    pub(crate) async fn end(&mut self, client: &mut Client, commit: bool) -> Result<(), Failure> {
         let Some(id) = &self.transactional_id else {
             return Ok(());
         };
-        if self.added.is_empty() {
+        if std::mem::take(&mut self.added).is_empty() {
             return Ok(());
         }
         let build = |_| {

@@ -1,6 +1,8 @@
-//! `fencepost txn`: transactions, in the words of Kafka's `kafka-transactions`.
+//! `fencepost txn`: the verbs of Kafka's `kafka-transactions`, and three that use the admin API.
 
+mod explain;
 mod hanging;
+mod history;
 mod ids;
 mod partitions;
 
@@ -8,7 +10,9 @@ use clap::{Args, Subcommand};
 
 use crate::client::{Client, Connect};
 use crate::output::{Failure, Format, help, render};
+use explain::Explain;
 use hanging::FindHanging;
+use history::{History, Watch};
 use ids::{Describe, ForceTerminate, List};
 use partitions::{Abort, DescribeProducers};
 
@@ -40,6 +44,13 @@ enum Verb {
     Abort(Abort),
     /// Abort the open transaction of a transactional ID and fence its producer
     ForceTerminate(ForceTerminate),
+    /// Explain why read_committed consumers are stuck, and what to do. Uses the admin API, and
+    /// exits with code 1 if there is a finding
+    Explain(Explain),
+    /// Show the state transitions of a transactional ID, with their causes. Uses the admin API
+    History(History),
+    /// Print state transitions as they happen. Uses the admin API
+    Watch(Watch),
 }
 
 impl Txn {
@@ -57,6 +68,9 @@ impl Txn {
             Verb::FindHanging(verb) => hanging::found(&verb.run(client).await?, format),
             Verb::Abort(verb) => render(&verb.run(client).await?, format),
             Verb::ForceTerminate(verb) => render(&verb.run(client).await?, format),
+            Verb::Explain(verb) => verb.run(format).await,
+            Verb::History(verb) => render(&verb.run().await?, format),
+            Verb::Watch(verb) => verb.run(format).await,
         }
     }
 }
@@ -70,6 +84,8 @@ impl Verb {
             Self::FindHanging(_) => help::<hanging::Hanging>(),
             Self::Abort(_) => help::<partitions::Aborted>(),
             Self::ForceTerminate(_) => help::<ids::Terminated>(),
+            Self::Explain(_) => help::<explain::Finding>(),
+            Self::History(_) | Self::Watch(_) => help::<history::Transition>(),
         }
     }
 }

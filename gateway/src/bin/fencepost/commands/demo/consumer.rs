@@ -1,0 +1,150 @@
+//! The only member of a consumer group, reading one topic with `read_committed`.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use bytes::{BufMut as _, Bytes, BytesMut};
+use kafka_protocol::messages::consumer_protocol_assignment::TopicPartition;
+use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use kafka_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
+use kafka_protocol::messages::{
+    ConsumerProtocolAssignment, ConsumerProtocolSubscription, GroupId, JoinGroupRequest,
+    JoinGroupResponse, OffsetCommitRequest, SyncGroupRequest, TopicName,
+};
+use kafka_protocol::protocol::Encodable;
+
+use crate::client::batches::{self, Look};
+use crate::client::ends::Isolation;
+use crate::client::remote::{self, OFFSET_OUT_OF_RANGE, Remote};
+use crate::client::topics::{Place, text};
+use crate::client::{Connect, Key};
+use crate::output::{Failure, check};
+
+/// The last versions that need no second JoinGroup for a member id, and that name topics.
+const JOIN_VERSION: i16 = 3;
+const COMMIT_VERSION: i16 = 9;
+
+pub(super) struct Consumer {
+    remote: Remote,
+    group: &'static str,
+    topic: &'static str,
+    joined: JoinGroupResponse,
+    pub(super) positions: BTreeMap<Place, i64>,
+}
+
+/// A message of the consumer protocol, in version 0.
+fn embedded(message: &impl Encodable) -> Result<Bytes, Failure> {
+    let mut bytes = BytesMut::new();
+    bytes.put_i16(0);
+    let encoded = message.encode(&mut bytes, 0).map(|()| bytes.freeze());
+    encoded.map_err(|error| Failure::Refused(error.to_string()))
+}
+
+impl Consumer {
+    pub(super) async fn join(
+        connect: &Connect,
+        group: &'static str,
+        topic: &'static str,
+    ) -> Result<Self, Failure> {
+        let mut remote = Remote::open(connect).await?;
+        let places = remote.cluster.places([&topic.to_owned()]);
+        let subscription = ConsumerProtocolSubscription::default().with_topics(vec![text(topic)]);
+        let protocol = JoinGroupRequestProtocol::default()
+            .with_name(text("range"))
+            .with_metadata(embedded(&subscription)?);
+        let join = JoinGroupRequest::default()
+            .with_group_id(GroupId(text(group)))
+            .with_session_timeout_ms(1_800_000)
+            .with_rebalance_timeout_ms(10_000)
+            .with_protocol_type(text("consumer"))
+            .with_protocols(vec![protocol]);
+        let (client, key) = (&mut remote.client, Key::Group(group));
+        let (build, code) = (|_| join.clone(), |it: &JoinGroupResponse| it.error_code);
+        let joined = client
+            .call_coordinator_upto(key, JOIN_VERSION, build, code)
+            .await?;
+        check(joined.error_code, || {
+            format!("failed to join group {group}")
+        })?;
+        let all = TopicPartition::default()
+            .with_topic(TopicName(text(topic)))
+            .with_partitions(places.iter().map(|place| place.1).collect());
+        let all = ConsumerProtocolAssignment::default().with_assigned_partitions(vec![all]);
+        let own = SyncGroupRequestAssignment::default()
+            .with_member_id(joined.member_id.clone())
+            .with_assignment(embedded(&all)?);
+        let sync = SyncGroupRequest::default()
+            .with_group_id(GroupId(text(group)))
+            .with_generation_id(joined.generation_id)
+            .with_member_id(joined.member_id.clone())
+            .with_protocol_type(Some(text("consumer")))
+            .with_protocol_name(Some(text("range")))
+            .with_assignments(vec![own]);
+        let synced = client.call(None, |_| sync.clone()).await?;
+        check(synced.error_code, || {
+            format!("failed to join group {group}")
+        })?;
+        Ok(Self {
+            remote,
+            group,
+            topic,
+            joined,
+            positions: places.into_iter().map(|place| (place, 0)).collect(),
+        })
+    }
+
+    /// Fetches, commits, and returns the number of records. The commit keeps the session alive.
+    pub(super) async fn poll(&mut self) -> Result<usize, Failure> {
+        let mut count = 0;
+        let fetched = self
+            .remote
+            .fetch(&self.positions, Isolation::ReadCommitted)
+            .await;
+        for (place, fetched) in remote::all(fetched)? {
+            let (data, position) = (fetched.data, self.positions[&place]);
+            let look = Look {
+                position,
+                stop: i64::MAX,
+                stable: data.last_stable_offset,
+                aborted: batches::aborted(&data),
+                shows_all: false,
+            };
+            let next = if data.error_code == OFFSET_OUT_OF_RANGE {
+                remote::all(self.remote.bounds([&place]).await)?[&place].start
+            } else {
+                let read = batches::read(data.records.unwrap_or_default(), &look, |_| {
+                    count += 1;
+                    ControlFlow::Continue(())
+                });
+                read.map_err(Failure::Refused)?
+            };
+            self.positions.insert(place, next);
+        }
+        self.commit().await.map(|()| count)
+    }
+
+    /// A rejected commit is ignored: somebody may be experimenting with the group.
+    async fn commit(&mut self) -> Result<(), Failure> {
+        let partitions = self.positions.iter().map(|((_, partition), offset)| {
+            OffsetCommitRequestPartition::default()
+                .with_partition_index(*partition)
+                .with_committed_offset(*offset)
+        });
+        let topic = OffsetCommitRequestTopic::default()
+            .with_name(TopicName(text(self.topic)))
+            .with_partitions(partitions.collect());
+        let request = OffsetCommitRequest::default()
+            .with_group_id(GroupId(text(self.group)))
+            .with_generation_id_or_member_epoch(self.joined.generation_id)
+            .with_member_id(self.joined.member_id.clone())
+            .with_topics(vec![topic]);
+        let client = &mut self.remote.client;
+        client
+            .call_upto(None, COMMIT_VERSION, |_| request.clone())
+            .await
+            .map(drop)
+    }
+}

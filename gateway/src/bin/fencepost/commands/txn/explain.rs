@@ -1,0 +1,147 @@
+//! `fencepost txn explain`: the transactions that block consumers.
+
+use clap::Args;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::client::admin::{Admin, AdminArgs, encoded};
+use crate::output::{Failure, Format, Row, printable, render};
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct Explain {
+    #[command(flatten)]
+    admin: AdminArgs,
+    /// Explain only this transactional ID, whatever its age
+    #[arg(long, value_name = "ID", conflicts_with = "topic")]
+    transactional_id: Option<String>,
+    /// Explain only what blocks this topic
+    #[arg(long, value_name = "NAME")]
+    topic: Option<String>,
+    /// Explain only what blocks this partition
+    #[arg(long, value_name = "N", requires = "topic")]
+    partition: Option<u32>,
+    /// Ignore younger transactions [default: 5000, or 0 with --transactional-id or --partition]
+    #[arg(long, value_name = "MS")]
+    min_age_ms: Option<u32>,
+}
+
+/// A finding of `/api/v1/stuck`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Finding {
+    cause: String,
+    summary: String,
+    transactional_id: Option<String>,
+    producer_id: i64,
+    producer_epoch: i16,
+    txn_seq: Option<u64>,
+    age_ms: i64,
+    held_back: i64,
+    partitions: Vec<Value>,
+    groups: Vec<Value>,
+    remedies: Vec<Value>,
+}
+
+impl Row for Finding {
+    const HEADINGS: &'static [&'static str] = &["CAUSE", "SUMMARY"];
+
+    fn cells(&self) -> Vec<String> {
+        vec![self.cause.clone(), self.summary.clone()]
+    }
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+impl Finding {
+    fn lines(&self) -> Vec<String> {
+        let mut lines = vec![self.summary.clone()];
+        lines.extend(self.partitions.iter().map(|it| {
+            let (topic, partition) = (text(&it["topic"]), &it["partition"]);
+            let first = it["firstOffset"]
+                .as_i64()
+                .max(it["lastStableOffset"].as_i64());
+            let (first, end) = (first.unwrap_or_default(), &it["highWatermark"]);
+            format!("  partition {topic}-{partition}: from offset {first} to {end}")
+        }));
+        lines.extend(self.groups.iter().map(|it| {
+            let staged = if it["staged"] == true {
+                ", offsets staged"
+            } else {
+                ""
+            };
+            format!(
+                "  group {}: {} held back{staged}",
+                text(&it["group"]),
+                it["heldBack"]
+            )
+        }));
+        for remedy in &self.remedies {
+            lines.push(format!("  - {}", text(&remedy["text"])));
+            let how = match remedy["command"].as_str() {
+                Some(command) => [Some(command), None],
+                None => [remedy["request"].as_str(), remedy["body"].as_str()],
+            };
+            lines.extend(how.iter().flatten().map(|how| format!("      {how}")));
+        }
+        lines.push(String::new());
+        lines
+    }
+}
+
+impl Explain {
+    /// The filters as a query, and what to say if there is no finding.
+    async fn scope(&self, admin: &Admin) -> Result<(String, String), Failure> {
+        if let Some(id) = self.transactional_id.as_deref().map(encoded) {
+            let txn = admin.get(&format!("transactions/{id}")).await?;
+            let (state, next) = (text(&txn["state"]), text(&txn["next"]["text"]));
+            let calm = format!("It is in state {state} and blocks no consumer. {next}");
+            return Ok((format!("&transactional_id={id}"), calm));
+        }
+        let Some(topic) = self.topic.as_deref().map(encoded) else {
+            return Ok((String::new(), "No stuck consumers.".to_owned()));
+        };
+        // A mistyped name must not pass for a healthy one.
+        let Some(partition) = self.partition else {
+            admin.get(&format!("topics/{topic}?page_size=1")).await?;
+            return Ok((format!("&topic={topic}"), "No stuck consumers.".to_owned()));
+        };
+        let view = admin
+            .get(&format!("topics/{topic}/partitions/{partition}/lso"))
+            .await?;
+        let query = format!("&topic={topic}&partition={partition}");
+        Ok((query, text(&view["summary"]).to_owned()))
+    }
+
+    pub(super) async fn run(self, format: Format) -> Result<String, Failure> {
+        let admin = self.admin.open()?;
+        let (filters, calm) = self.scope(&admin).await?;
+        let is_exact = self.transactional_id.is_some() || self.partition.is_some();
+        let age = self.min_age_ms.or(is_exact.then_some(0));
+        let age = age.map(|it| format!("min_age_ms={it}")).unwrap_or_default();
+        let found = admin.get(&format!("stuck?{age}{filters}")).await?;
+        let findings: Vec<Finding> = admin.parse(found["findings"].clone())?;
+        let is_whole = ["missingBrokers", "missingSlots"]
+            .iter()
+            .all(|it| found[it][0].is_null())
+            && found["truncated"] == false;
+        let output = if matches!(format, Format::Table | Format::Wide) {
+            let calm = (findings.is_empty() && is_whole).then_some(calm);
+            let lines = findings.iter().flat_map(Finding::lines).chain(calm);
+            lines.map(|line| printable(&line) + "\n").collect()
+        } else {
+            render(&findings, format)?
+        };
+        let incomplete = "the search is incomplete; see /api/v1/stuck";
+        match (findings.len(), is_whole) {
+            (0, true) => Ok(output),
+            (0, false) => Err(Failure::TimedOut(incomplete.to_owned()).after(output)),
+            (count, _) => {
+                let also = if is_whole { "" } else { " or more" };
+                let why = format!("transactions that block consumers: {count}{also}");
+                Err(Failure::Refused(why).after(output))
+            }
+        }
+    }
+}

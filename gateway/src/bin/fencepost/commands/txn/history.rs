@@ -1,0 +1,213 @@
+//! `fencepost txn history` and `watch`: past and future state transitions.
+
+use std::io::{self, Write as _};
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use clap::Args;
+use hyper::Method;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use store_adapter::runtime::Env;
+
+use crate::client::admin::{AdminArgs, encoded};
+use crate::client::http;
+use crate::output::{Failure, Format, Row, complain, printable, render};
+use crate::signals::Signals;
+
+const RECONNECT_PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Transition {
+    at: String,
+    at_ms: i64,
+    transactional_id: String,
+    txn_seq: u64,
+    from: String,
+    to: String,
+    cause: String,
+    text: String,
+    producer_id: i64,
+    producer_epoch: i16,
+    partitions: Vec<Value>,
+    groups: Vec<String>,
+    gap_before: bool,
+}
+
+impl Row for Transition {
+    const HEADINGS: &'static [&'static str] = &["TIME", "TXN", "STATE", "CAUSE", "EXPLANATION"];
+    const WIDE: &'static [&'static str] = &["PRODUCER-ID", "EPOCH"];
+
+    fn cells(&self) -> Vec<String> {
+        let gap = if self.gap_before {
+            " Transitions before this one are missing."
+        } else {
+            ""
+        };
+        let (seq, text) = (self.txn_seq.to_string(), format!("{}{gap}", self.text));
+        vec![
+            self.at.clone(),
+            seq,
+            self.to.clone(),
+            self.cause.clone(),
+            text,
+        ]
+    }
+
+    fn wide_cells(&self) -> Vec<String> {
+        vec![
+            self.producer_id.to_string(),
+            self.producer_epoch.to_string(),
+        ]
+    }
+}
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct History {
+    #[command(flatten)]
+    admin: AdminArgs,
+    /// Transactional ID
+    #[arg(long, value_name = "ID")]
+    transactional_id: String,
+    /// Show the last N transitions, at most 1000
+    #[arg(long, value_name = "N", default_value_t = 200)]
+    limit: u32,
+}
+
+impl History {
+    pub(super) async fn run(self) -> Result<Vec<Transition>, Failure> {
+        let (admin, id) = (self.admin.open()?, encoded(&self.transactional_id));
+        let path = format!("transactions/{id}/history?limit={}", self.limit);
+        let history = admin.get(&path).await?;
+        let mut rows: Vec<Transition> = admin.parse(history["transitions"].clone())?;
+        for row in &mut rows {
+            row.transactional_id.clone_from(&self.transactional_id);
+        }
+        Ok(rows)
+    }
+}
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct Watch {
+    #[command(flatten)]
+    admin: AdminArgs,
+    /// Show only this transactional ID
+    #[arg(long, value_name = "ID")]
+    transactional_id: Option<String>,
+    /// Show only IDs that match this regular expression in full
+    #[arg(long, value_name = "REGEX")]
+    transactional_id_pattern: Option<String>,
+    /// Show only transitions into this state, such as CompleteAbort; can be repeated
+    #[arg(long, value_name = "STATE")]
+    state: Vec<String>,
+    /// Show only transactions that include this topic
+    #[arg(long, value_name = "NAME")]
+    topic: Option<String>,
+    /// Exit after N transitions
+    #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    count: Option<u64>,
+}
+
+/// Prints the events of a stream as its bytes arrive.
+#[derive(Default)]
+struct Printer {
+    format: Format,
+    /// The bytes after the last complete event.
+    rest: Vec<u8>,
+    last_id: Option<String>,
+    /// Transitions that are still wanted.
+    left: u64,
+}
+
+impl Printer {
+    fn take(&mut self, chunk: &[u8]) -> ControlFlow<()> {
+        self.rest.extend_from_slice(chunk);
+        let complete = self.rest.windows(2).rposition(|it| it == b"\n\n");
+        let complete: Vec<_> = self
+            .rest
+            .drain(..complete.map_or(0, |end| end + 2))
+            .collect();
+        for event in String::from_utf8_lossy(&complete).split("\n\n") {
+            let field = |name| event.lines().find_map(|line| line.strip_prefix(name));
+            match (field("event: "), field("data: ").map(serde_json::from_str)) {
+                (Some("transition"), Some(Ok(transition))) => self.print(transition)?,
+                (Some("reset"), _) => complain(&"some transitions were missed"),
+                (Some("ready"), _) => complain(&"watching for transitions"),
+                _ => {}
+            }
+            self.last_id = field("id: ").map(str::to_owned).or(self.last_id.take());
+        }
+        ControlFlow::Continue(())
+    }
+
+    fn print(&mut self, it: Transition) -> ControlFlow<()> {
+        let text = match self.format {
+            Format::Table | Format::Wide => {
+                let id = printable(&it.transactional_id);
+                format!("{}  {:<14}  {id}  {}\n", it.at, it.to, it.text)
+            }
+            // A JSON list would never be closed.
+            Format::Json => render(&[it], Format::Jsonl).unwrap_or_default(),
+            format => render(&[it], format).unwrap_or_default(),
+        };
+        let is_read = io::stdout().write_all(text.as_bytes()).is_ok();
+        self.left = if is_read { self.left - 1 } else { 0 };
+        if self.left == 0 {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        }
+    }
+}
+
+impl Watch {
+    pub(super) async fn run(self, format: Format) -> Result<String, Failure> {
+        let mut signals = Signals::new()
+            .map_err(|error| Failure::Refused(format!("failed to handle signals: {error}")))?;
+        tokio::select! {
+            _ = signals.next() => Ok(String::new()),
+            ended = self.follow(format) => ended.map(|()| String::new()),
+        }
+    }
+
+    fn path(&self) -> String {
+        let filters = [
+            ("transactional_id", self.transactional_id.as_ref()),
+            ("id_pattern", self.transactional_id_pattern.as_ref()),
+            ("topic", self.topic.as_ref()),
+        ];
+        let all = filters
+            .into_iter()
+            .chain(self.state.iter().map(|it| ("state", Some(it))));
+        let all = all.filter_map(|(name, value)| Some(format!("{name}={}", encoded(value?))));
+        format!("events/transactions?{}", all.collect::<Vec<_>>().join("&"))
+    }
+
+    /// Once it has been connected, it reconnects and resumes for as long as it runs.
+    async fn follow(&self, format: Format) -> Result<(), Failure> {
+        let admin = self.admin.open()?;
+        let mut printer = Printer {
+            format,
+            left: self.count.unwrap_or(u64::MAX),
+            ..Printer::default()
+        };
+        loop {
+            let mut head = admin.head(Method::GET, &self.path());
+            if let Some(id) = &printer.last_id {
+                head = head.header("last-event-id", id);
+            }
+            printer.rest.clear();
+            let take = |chunk: &[u8]| printer.take(chunk);
+            let ended = http::stream(&admin.address, (head, String::new()), u64::MAX, take).await;
+            match (ended, printer.last_id.is_some()) {
+                _ if printer.left == 0 => return Ok(()),
+                (Ok((200, _)), true) => complain(&"the stream ended; reconnecting"),
+                (Ok((503, _)) | Err(_), true) => {}
+                (Ok((status, _)), _) => return Err(admin.failure(status, &printer.rest)),
+                (Err(failure), false) => return Err(failure),
+            }
+            Env::real().clock.sleep(RECONNECT_PAUSE).await;
+        }
+    }
+}

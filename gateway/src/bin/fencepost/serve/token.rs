@@ -1,0 +1,30 @@
+//! `--generate-admin-token`.
+
+use std::fs::OpenOptions;
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+
+use gateway::config::{ConfigError, Settings};
+
+use crate::output::bytes::hex;
+
+const KEY: &str = "admin.token.file";
+
+/// Creates the token file, readable only by its owner. An existing file is kept.
+pub(super) fn generate(settings: &Settings) -> Result<(), ConfigError> {
+    let create = || {
+        let mut random = [0; 16];
+        getrandom::fill(&mut random)?;
+        let mut options = OpenOptions::new();
+        options.write(true).create_new(true).mode(0o600);
+        let mut file = options.open(settings.get(KEY).value)?;
+        writeln!(file, "{}", hex(&random)).and_then(|()| file.sync_all())
+    };
+    match create() {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
+            let allowed = format!("a file that --generate-admin-token can create ({error})");
+            Err(settings.refuse(KEY, allowed))
+        }
+        _ => Ok(()),
+    }
+}
