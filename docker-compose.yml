@@ -10,8 +10,15 @@ services:
       # For clients on the host. Other containers need their own listener: see docs/containers.md.
       - --default
       - advertised.listeners=PLAINTEXT://localhost:9092
+      # The console. Sign in with the output of: docker compose exec fencepost cat /tmp/admin-token
+      - --admin-listen
+      - 0.0.0.0:9644
+      - --admin-token-file
+      - /tmp/admin-token
+      - --generate-admin-token
     ports:
       - "9092:9092"
+      - "127.0.0.1:9644:9644"
     volumes:
       - data:/var/lib/fencepost
     stop_grace_period: 30s
