@@ -98,6 +98,12 @@ stage_exactly-once() {
     run_marked exactly-once 1
 }
 
+# Chromium, axe-core, schemathesis and Prometheus against the admin port.
+stage_console() {
+    scripts/setup-clients.sh packages toolchains browser prometheus schemathesis
+    run_marked console 2
+}
+
 # The wire tests that depend on the store or on transaction.version, with the other choices.
 stage_stores() {
     local status=0
@@ -169,7 +175,7 @@ stage_frameworks() {
 }
 
 stage_cluster() {
-    scripts/setup-clients.sh packages toolchains python java go flights
+    scripts/setup-clients.sh packages toolchains python java go flights browser
     use_release_broker
     run_marked cluster 2
 }

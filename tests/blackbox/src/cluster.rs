@@ -154,15 +154,23 @@ impl Cluster {
 }
 
 fn status(broker: &Gateway) -> Result<Value> {
-    Ok(http::get(&broker.admin_address(), "/api/v1/cluster")?.json())
+    Ok(get(broker, "/api/v1/cluster")?.json())
 }
 
 fn ready(broker: &Gateway) -> Result<String> {
-    let response = http::get(&broker.admin_address(), "/readyz?verbose")?;
+    let response = get(broker, "/readyz?verbose")?;
     ensure!(response.status == 200, "{}", response.body);
     Ok(response.body)
 }
 
 fn count(member: &Value, areas: &str) -> usize {
     member[areas].as_array().map_or(0, Vec::len)
+}
+
+/// The admin token that brokers must have, if they have one.
+pub const TOKEN: &str = "0123456789abcdef";
+
+fn get(broker: &Gateway, path: &str) -> Result<http::Response> {
+    let token = [("Authorization", &*format!("Bearer {TOKEN}"))];
+    http::call(&broker.admin_address(), "GET", path, None, &token)
 }

@@ -23,12 +23,28 @@ impl Response {
     }
 }
 
+/// Text with every byte percent-encoded.
+pub fn encoded(text: &str) -> String {
+    let bytes: Vec<_> = text.bytes().map(|byte| format!("%{byte:02X}")).collect();
+    bytes.concat()
+}
+
 /// Sends a GET to `HOST:PORT`.
 pub fn get(address: &str, path: &str) -> Result<Response> {
     call(address, "GET", path, None, &[])
 }
 
-/// Sends a request on a new connection. A body is sent as JSON.
+/// Submits a form as a page of the console does.
+pub fn submit(address: &str, path: &str, form: &str, cookie: &str) -> Result<Response> {
+    let headers = [
+        ("Content-Type", "application/x-www-form-urlencoded"),
+        ("Origin", &format!("http://{address}")),
+        ("Cookie", cookie),
+    ];
+    call(address, "POST", path, Some(form), &headers)
+}
+
+/// Sends a request on a new connection. A body is declared as JSON unless `headers` say otherwise.
 pub fn call(
     address: &str,
     method: &str,
@@ -45,6 +61,9 @@ pub fn call(
         request = request.header(*name, *value);
     }
     let response = match body {
+        Some(body) if headers.iter().any(|it| it.0 == "Content-Type") => {
+            agent.run(request.body(body)?)
+        }
         Some(body) => agent.run(
             request
                 .header("Content-Type", "application/json")

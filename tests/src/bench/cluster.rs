@@ -26,15 +26,15 @@ const PARTITIONS: u16 = 1_000;
 const IDLE: Duration = Duration::from_secs(10);
 
 /// A Java client and the broker that it bootstraps from.
-struct Load {
+pub(super) struct Load {
     address: String,
     java: Driver,
-    runtime: tokio::runtime::Runtime,
+    pub(super) runtime: tokio::runtime::Runtime,
     cases: u32,
 }
 
 impl Load {
-    fn start(address: String, dir: &Path) -> Result<Self> {
+    pub(super) fn start(address: String, dir: &Path) -> Result<Self> {
         let load = Self {
             java: Driver::start(Library::Java, &address, dir)?,
             runtime: tokio::runtime::Builder::new_current_thread()
@@ -46,7 +46,7 @@ impl Load {
         load.create("narrow", 16).map(|()| load)
     }
 
-    fn create(&self, topic: &str, partitions: u16) -> Result<()> {
+    pub(super) fn create(&self, topic: &str, partitions: u16) -> Result<()> {
         self.runtime.block_on(async {
             let mut client = RawClient::connect(&self.address).await?;
             ops::create_topic(&mut client, topic, partitions.into(), &[])
@@ -82,7 +82,7 @@ impl Load {
     }
 
     /// Runs a case for some seconds. `outage` begins after the second one.
-    fn run(
+    pub(super) fn run(
         &mut self,
         shape: Shape,
         seconds: u64,
@@ -113,7 +113,7 @@ impl Load {
         })
     }
 
-    fn rate(&mut self) -> Result<f64> {
+    pub(super) fn rate(&mut self) -> Result<f64> {
         Ok(self.run(Shape::new(16, 10), 3, || Ok(()))?.counted as f64 / 3.0)
     }
 

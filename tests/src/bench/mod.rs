@@ -10,6 +10,7 @@
 mod client;
 mod cluster;
 mod compaction;
+mod console;
 mod disk;
 mod driver;
 mod groups;
@@ -100,6 +101,8 @@ pub enum Tool {
         #[arg(long, value_delimiter = ',', default_values_t = [1, 10])]
         gib: Vec<u32>,
     },
+    /// Measures the console's pages on a large broker, and what an open console costs.
+    Console,
     /// Measures `mirror` beside `MirrorMaker` 2, and `verify` beside plain fetching.
     Migration {
         /// Data in the source topic, in MiB.
@@ -123,6 +126,7 @@ pub enum Tool {
 pub fn main(args: Args) -> Result<String> {
     match args.tool {
         Some(Tool::Cluster { ref gib }) => cluster::measure(&args, gib),
+        Some(Tool::Console) => console::measure(&args),
         Some(Tool::Migration { mib, partitions }) => migration::measure(&args, mib, partitions),
         Some(Tool::Loadgen(load)) => Ok(serde_json::to_string(&loadgen::run(&load)?)?),
         Some(Tool::NullServer { partitions }) => nullserver::serve(partitions),

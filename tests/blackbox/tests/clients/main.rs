@@ -2,6 +2,7 @@
 //! `scripts/test.sh`, which installs the clients.
 
 mod command_clients;
+mod console;
 mod flights;
 mod frameworks;
 mod group_clients;

@@ -4,6 +4,7 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
@@ -49,6 +50,7 @@ fn start(command: &[String], env: &[(String, String)], data: &Path) -> (Stop, St
         arguments.push(match argument.as_str() {
             "/var/lib/fencepost" => data.to_string_lossy().into_owned(),
             "/tmp/index" => data.with_extension("index").to_string_lossy().into_owned(),
+            "/tmp/admin-token" => data.with_extension("new").to_string_lossy().into_owned(),
             "/run/token" | "/run/secrets/admin-token" => token.to_string_lossy().into_owned(),
             other => other
                 .replace("0.0.0.0:9092", "127.0.0.1:0")
@@ -81,6 +83,26 @@ fn start(command: &[String], env: &[(String, String)], data: &Path) -> (Stop, St
         "{line}"
     );
     (stop, addresses["admin"].as_str().unwrap().to_owned())
+}
+
+#[test]
+fn a_browser_can_sign_in_to_the_compose_console_across_restarts() {
+    let (dir, mut service) = (tempfile::tempdir().unwrap(), compose_service("fencepost"));
+    let command: Vec<String> = serde_json::from_value(service["command"].take()).unwrap();
+    serves(&command, &dir.path().join("data"));
+    let file = dir.path().join("data.new");
+    assert_eq!(
+        fs::metadata(&file).unwrap().permissions().mode() & 0o777,
+        0o600
+    );
+    let form = format!("token={}", fs::read_to_string(file).unwrap().trim());
+    let (_broker, admin) = start(&command, &[], &dir.path().join("data"));
+    assert_eq!(
+        blackbox::http::submit(&admin, "/ui/sign-in", &form, "")
+            .unwrap()
+            .status,
+        303
+    );
 }
 
 #[test]
@@ -247,7 +269,10 @@ fn the_compose_command_serves() {
     serves(&command, &data.path().join("data"));
     // What it serves is reachable, and outlives the container.
     assert_eq!(service["build"], ".");
-    assert_eq!(service["ports"], serde_json::json!(["9092:9092"]));
+    assert_eq!(
+        service["ports"],
+        serde_json::json!(["9092:9092", "127.0.0.1:9644:9644"])
+    );
     let kept = "data:/var/lib/fencepost";
     assert_eq!(service["volumes"], serde_json::json!([kept]));
     assert!(

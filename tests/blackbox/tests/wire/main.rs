@@ -17,6 +17,7 @@ mod command;
 mod compaction;
 mod compression;
 mod configs;
+mod console;
 mod damage;
 mod describe;
 mod differences;

@@ -68,13 +68,8 @@ async fn an_open_transaction_is_seen_everywhere() {
     ] {
         site.json(empty).await;
     }
-    let page = site.get("/").await;
+    let page = site.get("/ui/transactions").await;
     assert_eq!(page.headers["content-type"], "text/html; charset=utf-8");
-    assert!(
-        page.body.contains("3 offsets are held back"),
-        "{}",
-        page.body
-    );
     assert!(page.body.contains("&lt;b&gt;") && !page.body.contains("<b>"));
     assert_eq!(site.get("/api/v1/transactions/nobody").await.status, 404);
     assert_eq!(site.get("/api/v1/groups/none/offsets").await.status, 404);

@@ -4,7 +4,6 @@ use blackbox::raw::group;
 use serde_json::{Value, json};
 
 use super::{Three, eventually};
-use crate::kit::get;
 
 fn column(rows: &Value, field: &str) -> Vec<Value> {
     rows.as_array()
@@ -57,8 +56,6 @@ async fn a_stuck_transaction_is_found_and_aborted_through_any_broker() {
         );
         let lag = three.get(broker, &format!("groups/{first}/offsets"));
         assert_eq!(column(&lag["offsets"], "lag"), [3, 2, 0]);
-        let page = get(&three.cluster.brokers[broker].admin_address(), "/").body;
-        assert_eq!(page.matches("<article>").count(), 3, "{page}");
     }
 
     let (status, done) = three.post(

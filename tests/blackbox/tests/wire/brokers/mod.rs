@@ -1,6 +1,7 @@
 //! Three broker processes on one data directory. These tests run on Fencepost only.
 
 mod admin;
+mod console;
 mod failover;
 mod joining;
 mod races;

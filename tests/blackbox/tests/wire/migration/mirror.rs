@@ -258,7 +258,9 @@ async fn a_follower_tracks_the_source_until_the_cut_over() {
     eventually("the changes", is_equal);
     source.run("topic delete-records new -p 0 --before 1", "");
     eventually("the log start", || {
-        target.read("new", "committed") == "1:4,"
+        // A read fails if the log start moves under it.
+        let read = (target.gateway).command("consume new -o beginning -e -f %o:%s,", "");
+        read.is_ok_and(|records| records == "1:4,")
     });
 
     let member = &mut source.connect().await;

@@ -1,0 +1,143 @@
+// Drives the console in headless Chromium.
+//
+//   console.js abort URL TOKEN       signs in, and aborts the transaction that blocks "readers"
+//   console.js tour URL [DIRECTORY]  checks every page of `fencepost demo`, and saves screenshots
+//
+// CHROMIUM names the browser if it is not `chromium` on the PATH.
+"use strict";
+
+const assert = require("node:assert/strict");
+const { execFileSync } = require("node:child_process");
+const axe = require("axe-core");
+const { chromium } = require("playwright-core");
+
+const PATIENCE_MS = 60000;
+
+// A page on which a script error, a policy violation or a request to another host fails the run.
+async function open(browser, url, options = {}) {
+  const page = await (await browser.newContext({ baseURL: url, ...options })).newPage();
+  page.setDefaultTimeout(PATIENCE_MS);
+  page.on("pageerror", (error) => assert.fail(error));
+  page.on("dialog", (dialog) => assert.fail(`a dialog opened: ${dialog.message()}`));
+  page.on("console", (message) => assert.doesNotMatch(message.text(), /Content Security Policy/));
+  page.on("request", (request) => assert.ok(request.url().startsWith(url), request.url()));
+  return page;
+}
+
+async function check(page, name) {
+  await page.evaluate(axe.source);
+  const { violations } = await page.evaluate(() => window.axe.run());
+  const serious = violations.filter((it) => ["serious", "critical"].includes(it.impact));
+  assert.deepEqual(serious.map((it) => `${name}: ${it.id}: ${it.nodes[0].html}`), []);
+  const overflow = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
+  assert.ok(overflow <= 0, `${name} is ${overflow} px too wide`);
+}
+
+async function abort(browser, url, token) {
+  const page = await open(browser, url);
+  await page.goto("/");
+  await page.getByLabel("Admin token").fill("not the token");
+  await page.keyboard.press("Enter");
+  await page.getByText("That token is not valid.").waitFor();
+  await check(page, "sign-in");
+  await page.getByLabel("Admin token").fill(token);
+  await page.keyboard.press("Enter");
+  await page.getByRole("heading", { name: "Overview" }).waitFor();
+  assert.equal(await page.evaluate(() => document.cookie), "");
+
+  // The finding appears without a reload once the transaction is old enough.
+  await page.getByText("blocks group readers").waitFor();
+  await page.getByRole("link", { name: "Investigate" }).click();
+  await page.getByRole("button", { name: "Abort transaction…" }).press("Enter");
+  await page.getByText("This was a dry run").waitFor();
+  await page.getByLabel("Reason").fill("<b>left open</b>");
+  await page.keyboard.press("Enter");
+  await page.getByText("An administrator aborted the transaction").first().waitFor();
+
+  await page.goto("/ui/groups/readers");
+  const lag = page.locator(".stats div", { hasText: "Lag to high watermark" }).locator("dd");
+  // A consumer commits the offset after its last record, and the abort marker follows that.
+  await lag.filter({ hasText: /^[0-3]$/ }).waitFor();
+  await page.getByRole("link", { name: "Stuck consumers" }).click();
+  await page.getByText("No stuck consumers.").waitFor();
+  await page.getByRole("link", { name: "Audit log" }).click();
+  await page.getByRole("cell", { name: "<b>left open</b>" }).waitFor();
+  await page.getByRole("button", { name: "Sign out" }).click();
+  await page.getByLabel("Admin token").waitFor();
+}
+
+const PAGES = {
+  overview: "/",
+  stuck: "/ui/stuck",
+  transactions: "/ui/transactions",
+  transaction: "/ui/transactions/payment-worker-2",
+  committed: "/ui/transactions/payment-worker-2?txn_seq=1",
+  topics: "/ui/topics",
+  topic: "/ui/topics/payments",
+  partition: "/ui/topics/payments/partitions/0",
+  groups: "/ui/groups",
+  group: "/ui/groups/billing",
+  members: "/ui/groups/ledger",
+  cluster: "/ui/cluster",
+  config: "/ui/config?key=admin",
+  unknown: "/ui/transactions/nobody",
+  abort: "/ui/stuck",
+  audit: "/ui/audit",
+};
+const VIEWS = [
+  ["light", { width: 1280, height: 800 }],
+  ["dark", { width: 390, height: 800 }],
+];
+
+async function tour(browser, url, directory) {
+  const page = await open(browser, url);
+  await page.goto("/ui/stuck");
+  await page.getByText("blocks group ledger").waitFor();
+  const swapped = VIEWS.map(([theme], index) => [theme, VIEWS[1 - index][1]]);
+  for (const [name, path] of Object.entries(PAGES)) {
+    await page.goto(path);
+    if (name === "abort") {
+      await page.getByRole("button", { name: "Abort transaction…" }).click();
+      await page.getByText("This was a dry run").waitFor();
+    }
+    for (const [colorScheme, viewport] of directory ? [...VIEWS, ...swapped] : VIEWS) {
+      await page.emulateMedia({ colorScheme });
+      await page.setViewportSize(viewport);
+      const view = `${name}-${colorScheme}-${viewport.width}`;
+      if (directory) await page.screenshot({ path: `${directory}/${view}.png`, fullPage: true });
+      await check(page, view);
+    }
+  }
+
+  // The table updates itself without disturbing a filter that is being typed.
+  await page.goto("/ui/transactions");
+  await page.getByLabel("Id contains").fill("worker-2");
+  const before = await page.locator("tbody").innerText();
+  await page.waitForFunction((old) => document.querySelector("tbody").innerText !== old, before);
+  await page.keyboard.press("Enter");
+  await page.waitForURL(/id_contains=worker-2/);
+  assert.equal(await page.locator("tbody tr").count(), 1);
+  await page.emulateMedia({ colorScheme: "light" });
+  await page.getByRole("button", { name: "Switch theme" }).click();
+  await page.reload();
+  assert.equal(await page.locator("html").getAttribute("data-theme"), "dark");
+
+  const plain = await open(browser, url, { javaScriptEnabled: false });
+  await plain.goto("/ui/stuck");
+  await plain.getByRole("button", { name: "Abort transaction…" }).click();
+  await plain.getByLabel("Reason").fill("without a script");
+  await plain.getByRole("button", { name: "Abort transaction" }).click();
+  await plain.getByText("An administrator aborted the transaction").first().waitFor();
+}
+
+async function main([mode, url, argument]) {
+  const found = () => execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" });
+  const browser = await chromium.launch({ executablePath: process.env.CHROMIUM ?? found().trim() });
+  try {
+    await { abort, tour }[mode](browser, url, argument);
+  } finally {
+    await browser.close();
+  }
+}
+
+main(process.argv.slice(2));
