@@ -115,6 +115,7 @@ stage_stores() {
         records:: pipeline:: transactions:: --skip kill --skip restart \
         --skip transactions::crashes --skip the_newest_record_of_every_key --skip r03_r04 ||
         status=1
+    run_marked stores 1 || status=1
     return "$status"
 }
 

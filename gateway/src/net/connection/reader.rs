@@ -98,9 +98,12 @@ impl Reader {
     async fn wait(&mut self, until: Until) -> bool {
         loop {
             let line = &mut self.line;
+            // Read once: the writer may settle the line at any moment, and a second read could
+            // choose to wait for `unsaid` although that is empty.
+            let is_settled = line.is_settled();
             let reached = match until {
                 Until::Free => line.is_free(),
-                Until::Settled => self.unsaid.is_empty() && line.is_settled(),
+                Until::Settled => self.unsaid.is_empty() && is_settled,
             };
             if reached {
                 return true;
@@ -109,7 +112,7 @@ impl Reader {
                 match until {
                     Until::Free => line.free().await,
                     // What has no answer is waited for beside it.
-                    Until::Settled if line.is_settled() => std::future::pending().await,
+                    Until::Settled if is_settled => std::future::pending().await,
                     Until::Settled => line.settled().await,
                 }
             };

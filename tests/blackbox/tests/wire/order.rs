@@ -345,6 +345,28 @@ async fn random_requests_at_once_are_answered_as_one_by_one() {
     }
 }
 
+/// A request that stands alone waits for the one before it, which another task settles. A lost
+/// wake-up there is rare, and needs threads that compete for the cores.
+#[test]
+#[ignore = "stage stores: takes two minutes"]
+fn a_request_never_misses_the_end_of_the_one_before_it() {
+    let race = async || {
+        let target = Target::start(&[("store", "memory:")]);
+        let mut client = target.with_topic("order-race", 1).await;
+        let pair = |_| [produce("order-race", plain(1)), describe("order-race")];
+        let asked: Vec<_> = (0..250).flat_map(pair).collect();
+        for round in 1..=200 {
+            let said = at_once(&mut client, &asked).await;
+            assert_eq!(said[498], format!("(0, {})", round * 250 - 1));
+        }
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..6 {
+            scope.spawn(|| tokio::runtime::Runtime::new().unwrap().block_on(race()));
+        }
+    });
+}
+
 #[tokio::test]
 async fn offsets_are_seen_behind_the_commit_that_was_sent_before() {
     let target = Target::shared();
