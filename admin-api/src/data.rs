@@ -91,6 +91,12 @@ pub trait DataViews: Send + Sync {
 
 impl DataViews for () {}
 
+impl dyn DataViews + '_ {
+    pub(crate) fn is_mirror(&self, topic: &str) -> bool {
+        self.topic(topic).is_ok_and(|it| it.mirror)
+    }
+}
+
 /// The available partitions of some topics, each in order.
 #[derive(Debug, Default)]
 pub(crate) struct Ends(pub(crate) BTreeMap<String, Vec<LedPartition>>);
@@ -140,9 +146,5 @@ impl App {
     pub(crate) fn enables(&self, key: &str) -> bool {
         let value = self.txns.data().setting(key);
         value.is_none_or(|value| value.eq_ignore_ascii_case("true"))
-    }
-
-    pub(crate) fn is_mirror(&self, topic: &str) -> bool {
-        self.txns.data().topic(topic).is_ok_and(|it| it.mirror)
     }
 }

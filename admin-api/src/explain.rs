@@ -87,7 +87,7 @@ impl Looked {
             view,
             open,
             count,
-            is_mirror: views.data().topic(topic).is_ok_and(|it| it.mirror),
+            is_mirror: views.data().is_mirror(topic),
         })
     }
 

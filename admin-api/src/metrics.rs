@@ -124,7 +124,7 @@ impl Gauges {
             let late = led
                 .iter()
                 .filter(move |it| it.held_since_ms.is_some_and(is_late));
-            late.filter(|_| !app.is_mirror(topic))
+            late.filter(|_| !app.txns.data().is_mirror(topic))
         });
         self.one(
             "kafka_server_replicamanager_partitionswithlatetransactionscount",
@@ -152,7 +152,7 @@ impl Gauges {
             ("under_replicated_partition", "1 if under-replicated", |_| 0),
         ];
         let rows = own.0.iter().flat_map(|(topic, led)| {
-            let (is_mirror, topic) = (app.is_mirror(topic), label("topic", topic));
+            let (is_mirror, topic) = (app.txns.data().is_mirror(topic), label("topic", topic));
             let labels = move |it: &LedPartition| format!("partition=\"{}\",{topic}", it.partition);
             led.iter().map(move |it| (labels(it), it, is_mirror))
         });
