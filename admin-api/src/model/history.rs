@@ -87,8 +87,8 @@ fn sentence(line: &HistoryLine) -> &'static str {
     }
 }
 
-/// Leaves each transition once. Complete* is in force before it is written: a crash in between has
-/// it done, and its line written, again.
+/// Removes repeated transitions. A Complete* state takes effect before it is stored, so a crash in
+/// between repeats the transition and its line.
 pub(crate) fn once(lines: &mut Vec<HistoryLine>) {
     let step = |line: &HistoryLine| (line.from, line.to, line.pid, line.epoch, line.txn_seq);
     lines.dedup_by(|line, before| line.from.prepared().is_some() && step(line) == step(before));

@@ -1,4 +1,4 @@
-//! Certificates and keys in PEM, PKCS12 and JKS. The format is told from the content, because
+//! Certificates and keys in PEM, PKCS12 and JKS. The content determines the format, because
 //! `keytool` writes PKCS12 into files named `.jks`.
 
 use anyhow::{Context as _, Result, bail, ensure};

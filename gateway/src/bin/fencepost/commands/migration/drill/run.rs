@@ -293,7 +293,7 @@ impl<'a> Run<'a> {
                 from..if is_read { bounds.end } else { 0 },
                 false,
             );
-            // Kafka Streams deletes repartition records meanwhile. The next look sees that.
+            // Kafka Streams deletes repartition records meanwhile. The next poll sees that.
             match unread.count().await {
                 Ok(0) => {}
                 Ok(count) => {

@@ -35,7 +35,7 @@ impl Copy {
     }
 
     fn fail(&mut self, failure: Failure) {
-        // The next look at the topics finds out whether it was promoted or deleted.
+        // The next refresh of the topics shows whether it was promoted or deleted.
         if failure.is(ResponseError::PolicyViolation)
             || failure.is(ResponseError::UnknownTopicOrPartition)
         {

@@ -22,7 +22,7 @@ use crate::client::topics::{Place, text};
 use crate::output::{Failure, check, check_said};
 
 /// REQUEST_TIMED_OUT, TOPIC_ALREADY_EXISTS and INVALID_PARTITIONS: the change may have been made,
-/// by a retry or by another mirror. The next look tells.
+/// by a retry or by another mirror. The next refresh of the topics shows whether it was.
 const MAYBE_DONE: [i16; 3] = [7, 36, 37];
 
 type Configs = BTreeMap<String, String>;
