@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -246,6 +247,32 @@ async fn what_passes_a_sieve_stays_and_the_rest_goes() {
     );
     let fenced = store.rewrite(every(8, 40)).await;
     assert_eq!(fenced, Err(StoreError::Fenced));
+    store.close().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_compaction_resumes_only_after_its_replacement_has_ended() {
+    /// Runs on the writer's thread, at the moment of the response.
+    struct Witness(Arc<super::shard::Log>, Arc<AtomicBool>, Waker);
+    impl Wake for Witness {
+        fn wake(self: Arc<Self>) {
+            let is_early = self.0.replaced() % 2 == 1;
+            self.1.fetch_or(is_early, Ordering::SeqCst);
+            self.2.wake_by_ref();
+        }
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let store = filled(dir.path(), 8, 500).await;
+    let (log, was_early) = (store.log(LOG).unwrap(), Arc::<AtomicBool>::default());
+    let mut rewrite = store.rewrite(every(4, 8));
+    let done = std::future::poll_fn(|context| {
+        let waker = context.waker().clone();
+        let witness = Arc::new(Witness(Arc::clone(&log), Arc::clone(&was_early), waker));
+        let witness = Waker::from(witness);
+        rewrite.as_mut().poll(&mut Context::from_waker(&witness))
+    });
+    assert_eq!(done.await.unwrap().upto, 8);
+    assert!(!was_early.load(Ordering::SeqCst));
     store.close().await.unwrap();
 }
 

@@ -215,10 +215,11 @@ impl Writer {
             self.lost_claim(round.pending, &error, written);
             return;
         }
-        self.publish(round);
+        // Before the response, or the next step of the compaction could read the count too early.
         if let Some(log) = replaced {
             log.replaces();
         }
+        self.publish(round);
     }
 
     async fn write(&mut self, changes: Changes) -> Result<(), StoreError> {
