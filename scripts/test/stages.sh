@@ -104,6 +104,12 @@ stage_console() {
     run_marked console 2
 }
 
+# The stores on PostgreSQL and MinIO.
+stage_servers() {
+    scripts/setup-clients.sh packages servers
+    run_marked servers 2
+}
+
 # The wire tests that depend on the store or on transaction.version, with the other choices.
 stage_stores() {
     local status=0
@@ -176,7 +182,7 @@ stage_frameworks() {
 }
 
 stage_cluster() {
-    scripts/setup-clients.sh packages toolchains python java go flights browser
+    scripts/setup-clients.sh packages toolchains python java go flights browser servers
     use_release_broker
     run_marked cluster 2
 }

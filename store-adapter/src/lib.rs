@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `record` | the v2 record batch: [`batch`], [`records`], [`compression`], [`control`] |
 //! | [`store`] | the log store trait, and [`offline`] access to a stopped store |
-//! | `backends` | the stores: [`journal`], `kv`, [`memory`], [`strict`] |
+//! | `backends` | the stores: [`journal`], `kv`, [`memory`], [`strict`], `postgres`, and [`remote`] |
 //! | [`volume`] | the shared directory tree, and the only code that opens its files |
 //! | [`runtime`] | clock, randomness, tasks and threads; [`local`] identifies the host |
 //! | `conformance` | the tests that every store passes |
@@ -19,11 +19,15 @@ pub mod ids;
 mod record;
 pub mod runtime;
 pub mod store;
+#[cfg(feature = "tls")]
+pub mod tls;
 pub mod volume;
 
 #[cfg(feature = "sled")]
 pub use backends::kv;
-pub use backends::{guard, journal, memory, strict};
+#[cfg(feature = "postgres")]
+pub use backends::postgres;
+pub use backends::{guard, journal, memory, remote, server, strict};
 pub use record::{batch, blob, compression, control, rebuild, records};
 pub use runtime::local;
 pub use store::offline;

@@ -4,6 +4,7 @@
 pub mod bench;
 pub mod cuts;
 pub mod lone;
+pub mod servers;
 pub mod sim;
 
 pub use blackbox::{

@@ -20,19 +20,15 @@ use coordinator::service::txns::{SlotFiles, TxnConfig, Txns};
 use coordinator::volume::format::Listener;
 use futures_util::future::join_all;
 use store_adapter::ids::{BrokerId, OwnerEpoch, ShardId};
-use store_adapter::journal::{
-    FlushPolicy, IndexStore, JournalConfig, JournalCounters, JournalStore, SledIndex,
-};
-use store_adapter::kv::{KvConfig, KvStore};
+use store_adapter::journal::{FlushPolicy, IndexStore, JournalCounters, SledIndex};
 use store_adapter::local::{Host, IdentityFile, LocalIdentity, ProcHost};
-use store_adapter::memory::MemoryStore;
 use store_adapter::runtime::Env;
 use store_adapter::store::{LogStore, StoreError};
-use store_adapter::strict::{StrictConfig, StrictStore};
 use store_adapter::volume::{Reserve, SpaceWatch, Volume, VolumeError};
 
 use crate::app::admin::Transactions;
 pub use crate::app::cluster::Sharing;
+use crate::app::store;
 use crate::broker::link::Link;
 use crate::broker::txns::activity::TimedSlots;
 use crate::broker::txns::history::History;
@@ -198,7 +194,10 @@ impl Running {
             let own = config.journal_segment_bytes;
             config.journal_segment_bytes = sharing.segment_bytes.unwrap_or(own);
         }
-        let store = store.unwrap_or_else(|| new_store(&env, &config, node.volume(), index));
+        let store = match store {
+            Some(store) => store::attach(store, &node).await?,
+            None => store::open(&env, &config, &node, index).await?,
+        };
         let link = sharing.map(|sharing| Link::new(&env, &node, sharing.transport));
         let peers = link.clone().map_or(peers, |link| Arc::new(link));
         let open = open_shards(&node, &*store).await?;
@@ -304,48 +303,6 @@ impl Running {
         self.broker.relinquish().await;
         if let Err(error) = self.node.stop().await {
             tracing::warn!(%error, "failed to release this broker's ownership at shutdown");
-        }
-    }
-}
-
-fn new_store(
-    env: &Env,
-    config: &BootConfig,
-    volume: Arc<dyn Volume>,
-    index: Arc<dyn IndexStore>,
-) -> Arc<dyn LogStore> {
-    match &config.store {
-        StoreKind::Memory => Arc::new(MemoryStore::new()),
-        StoreKind::Strict { uncertain_every } => {
-            let strict = StrictConfig {
-                uncertain_every: *uncertain_every,
-                ..StrictConfig::default()
-            };
-            Arc::new(StrictStore::new(env.clone(), strict))
-        }
-        StoreKind::Kv { root } => {
-            let kv = KvConfig {
-                broker: config.broker_id,
-                flush: config.flush,
-                queue_bytes: config.journal_queue_bytes,
-                space: config.space.clone(),
-                reserve: config.reserve,
-                ..KvConfig::default()
-            };
-            Arc::new(KvStore::new(env.clone(), volume, root.clone(), kv))
-        }
-        StoreKind::Sled => {
-            let journal = JournalConfig {
-                broker: config.broker_id,
-                flush: config.flush,
-                segment_bytes: config.journal_segment_bytes,
-                queue_bytes: config.journal_queue_bytes,
-                counters: Arc::clone(&config.journal_counters),
-                space: config.space.clone(),
-                reserve: config.reserve,
-                ..JournalConfig::default()
-            };
-            Arc::new(JournalStore::new(env.clone(), volume, index, journal))
         }
     }
 }

@@ -59,6 +59,7 @@ impl Sharing {
         membership.exclusive = match (&config.store, config.flush) {
             // One process locks its database.
             (StoreKind::Kv { .. }, _) => Some("layout=kv".to_owned()),
+            (StoreKind::Remote(_), _) => None,
             // Acknowledged records could remain in one host's cache.
             (_, FlushPolicy::Os) => Some("flush.policy=os".to_owned()),
             _ => None,

@@ -18,6 +18,7 @@ use serde::Serialize;
 use store_adapter::journal::{JournalCounters, MemoryIndex};
 use store_adapter::local::{MemoryIdentity, ProcHost};
 use store_adapter::runtime::{BoxFuture, Env};
+use store_adapter::store::LogStore;
 use store_adapter::volume::{MemoryVolume, PosixVolume, SpaceWatch, Volume, VolumeError};
 use tokio_util::sync::CancellationToken;
 
@@ -130,6 +131,7 @@ impl std::fmt::Debug for Gateway {
 pub struct Builder {
     settings: Settings,
     volume: Option<Arc<dyn Volume>>,
+    store: Option<Arc<dyn LogStore>>,
 }
 
 impl Builder {
@@ -167,12 +169,21 @@ impl Builder {
         }
     }
 
+    /// Keeps records in `store` instead of the one that the `store` key names. No shard of it may
+    /// be open. Use the same store every time with a data directory; that is not checked.
+    pub fn store(self, store: Arc<dyn LogStore>) -> Self {
+        Self {
+            store: Some(store),
+            ..self
+        }
+    }
+
     /// Starts the broker. Must be called on a tokio runtime with several workers.
     ///
     /// # Errors
     /// See [`StartError`].
     pub async fn start(self) -> Result<Gateway, StartError> {
-        Gateway::start_on(Config::new(&self.settings)?, self.volume).await
+        Gateway::start_on(Config::new(&self.settings)?, self.volume, self.store).await
     }
 }
 
@@ -187,10 +198,14 @@ impl Gateway {
     /// # Errors
     /// See [`StartError`].
     pub async fn start(config: Config) -> Result<Self, StartError> {
-        Self::start_on(config, None).await
+        Self::start_on(config, None, None).await
     }
 
-    async fn start_on(config: Config, volume: Option<Arc<dyn Volume>>) -> Result<Self, StartError> {
+    async fn start_on(
+        config: Config,
+        volume: Option<Arc<dyn Volume>>,
+        store: Option<Arc<dyn LogStore>>,
+    ) -> Result<Self, StartError> {
         let env = Env::real();
         let (sockets, listeners) = bind(&config.listeners)?;
         let (admin_socket, admin_address) =
@@ -213,15 +228,14 @@ impl Gateway {
             admin: &admin_socket,
             token: config.admin_token.as_ref(),
         };
-        let running = boot(
-            &starting,
-            (&config, &cluster),
-            &outside,
-            listeners,
-            &journal,
-        )
-        .await?;
+        let (configs, places) = ((&config, &cluster), (&outside, store));
+        let running = boot(&starting, configs, places, listeners, &journal).await;
+        let running = running.map_err(|error| StartError::Boot {
+            dir: config.data_dir.display().to_string(),
+            error,
+        })?;
         let metrics = Metrics::new(&sources(&config, &running, &space, &journal));
+        let metrics = metrics.with_store(running.broker.store());
         let metrics = Arc::new(metrics.with_transactions(&running.history.activity.metrics));
         let shared = shared(&env, &config, &running, &metrics);
         let health = Health::new(HealthParts {
@@ -414,10 +428,11 @@ fn outside(
 async fn boot(
     starting: &Starting<'_>,
     (config, cluster): (&Config, &ClusterConfig),
-    outside: &Outside,
+    (outside, given): (&Outside, Option<Arc<dyn LogStore>>),
     listeners: Vec<NamedListener>,
     journal: &Arc<JournalCounters>,
-) -> Result<Running, StartError> {
+) -> Result<Running, BootError> {
+    let env = starting.env;
     let boot = BootConfig {
         broker_id: config.broker_id,
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -436,27 +451,19 @@ async fn boot(
         assigned: false,
         reserve: config.reserve,
     };
-    let env = starting.env;
-    let started = match Sharing::real(env, config, cluster) {
-        Ok(sharing) => {
-            let start = || -> BoxFuture<'static, _> {
-                let (outside, sharing) = (outside.clone(), Some(sharing.clone()));
-                Box::pin(Running::join(
-                    env.clone(),
-                    outside,
-                    boot.clone(),
-                    sharing,
-                    None,
-                ))
-            };
-            starting.until_started(start).await
-        }
-        Err(error) => Err(cluster::StartError::Identity(error.to_string()).into()),
+    let sharing = Sharing::real(env, config, cluster);
+    let sharing = sharing.map_err(|error| cluster::StartError::Identity(error.to_string()))?;
+    let start = || -> BoxFuture<'static, _> {
+        let (env, outside, boot) = (env.clone(), outside.clone(), boot.clone());
+        Box::pin(Running::join(
+            env,
+            outside,
+            boot,
+            Some(sharing.clone()),
+            given.clone(),
+        ))
     };
-    let running = started.map_err(|error| StartError::Boot {
-        dir: config.data_dir.display().to_string(),
-        error,
-    })?;
+    let running = starting.until_started(start).await?;
     starting.space.hold_room(held_room(config.broker_id)).await;
     Ok(running)
 }

@@ -7,3 +7,4 @@ mod cluster;
 pub mod gateway;
 mod sockets;
 mod starting;
+mod store;

@@ -240,8 +240,9 @@ const KEYS: &[Key] = &[
         "The storage backend. `sled:` appends records to journal files in the data directory and \
          indexes them in sled. `sled:?layout=kv` stores records in sled itself, for small \
          installations. `memory:` loses all data when the process exits. `strict:` is an in-memory \
-         store for tests that gives only the minimum guarantees required of a store. The layout of \
-         an existing data directory cannot be changed.",
+         store for tests that gives only the minimum guarantees required of a store. \
+         `postgres://USER@HOST/DB` keeps records in PostgreSQL. The store of an existing data \
+         directory cannot be changed.",
     ),
     used(
         "flush.policy",

@@ -19,6 +19,7 @@ mod rules;
 mod services;
 mod settings;
 mod sources;
+mod store;
 mod text;
 pub mod topic_config;
 
@@ -115,7 +116,7 @@ impl Config {
         }
         ClusterConfig::new(settings)?;
         mirror::allowed_hosts(settings)?;
-        let (store, data_dir) = store(settings)?;
+        let (store, data_dir) = store::parse(settings)?;
         let admin_token = admin_token(settings)?;
         let broker = broker(settings, log_dir(&store, &data_dir))?;
         let index_dir = match settings.get("index.dir").value.as_str() {
@@ -174,7 +175,7 @@ impl Config {
     pub fn durability(&self) -> &'static str {
         match (&self.store, self.flush) {
             (store, _) if store.is_volatile() => "memory",
-            (_, FlushPolicy::Fsync) => "fsync",
+            (StoreKind::Remote(_), _) | (_, FlushPolicy::Fsync) => "fsync",
             (_, FlushPolicy::Os) => "os",
         }
     }
@@ -288,45 +289,6 @@ fn groups(settings: &Settings) -> Result<GroupConfig, ConfigError> {
         },
         ..GroupConfig::default()
     })
-}
-
-fn store(settings: &Settings) -> Result<(StoreKind, PathBuf), ConfigError> {
-    let dirs = settings.get("log.dirs").value;
-    if dirs.is_empty() {
-        return Err(settings.refuse("log.dirs", "a directory path"));
-    }
-    let url = settings.get("store").value;
-    let stores = r#"one of "sled:", "sled:?layout=kv", "memory:", "strict:""#;
-    let refuse = || settings.refuse("store", stores);
-    let (scheme, rest) = url.split_once(':').ok_or_else(refuse)?;
-    let (path, option) = match rest.split_once('?') {
-        Some((path, option)) => (path, option.split_once('=').ok_or_else(refuse)?),
-        None => (rest, ("", "")),
-    };
-    let named = Path::new(path.strip_prefix("//").unwrap_or(path));
-    let names_another = !path.is_empty() && named != Path::new(&dirs);
-    if scheme == "sled" && names_another && settings.given("log.dirs").is_some() {
-        let allowed = format!("\"sled:\" or \"sled:{dirs}\" to match log.dirs");
-        return Err(settings.refuse("store", allowed));
-    }
-    let data_dir = if path.is_empty() {
-        PathBuf::from(dirs)
-    } else {
-        named.to_owned()
-    };
-    let kind = match (scheme, path, option) {
-        ("sled", _, ("", "") | ("layout", "journal")) => StoreKind::Sled,
-        ("sled", _, ("layout", "kv")) => StoreKind::Kv {
-            root: data_dir.clone(),
-        },
-        ("memory", "", ("", "")) => StoreKind::Memory,
-        ("strict", "", ("", "")) => StoreKind::Strict { uncertain_every: 0 },
-        ("strict", "", ("uncertain", every)) => StoreKind::Strict {
-            uncertain_every: every.parse().map_err(|_| refuse())?,
-        },
-        _ => return Err(refuse()),
-    };
-    Ok((kind, data_dir))
 }
 
 /// What clients are told of where the records are.

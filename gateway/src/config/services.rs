@@ -89,6 +89,8 @@ pub enum StoreKind {
         /// The outcome of every so-manieth group stays unknown; 0: of none.
         uncertain_every: u64,
     },
+    /// On a server.
+    Remote(store_adapter::server::Server),
 }
 
 impl StoreKind {
@@ -99,6 +101,7 @@ impl StoreKind {
             Self::Kv { .. } => "sled-kv",
             Self::Memory => "memory",
             Self::Strict { .. } => "strict",
+            Self::Remote(server) => server.label(),
         }
     }
 

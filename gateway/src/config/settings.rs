@@ -6,6 +6,7 @@ use std::fmt;
 use super::keys::{self, Key, Kind, kafka, ranges};
 use super::listeners;
 use super::providers::{self, Providers};
+use super::store::{Password, hide_password};
 use super::topic_config::keys::ConfigType;
 
 /// Where a value came from.
@@ -156,6 +157,7 @@ pub struct Settings {
     /// `config.providers` and the keys below it.
     providers: BTreeMap<String, String>,
     warnings: Vec<String>,
+    pub(super) store_password: Option<Password>,
 }
 
 impl Settings {
@@ -186,7 +188,10 @@ impl Settings {
         if nearest.is_some() {
             self.warn(name, &origin, Unuse::Ignored(NEAREST_APPLIES));
         }
-        let value = nearest.unwrap_or_else(|| value.to_owned());
+        let mut value = nearest.unwrap_or_else(|| value.to_owned());
+        if key.name == "store" {
+            (value, self.store_password) = hide_password(&value);
+        }
         let mut new = Setting { value, origin };
         let named = self.named.get(key.name).map(String::as_str);
         // As in Kafka, `log.dirs` wins over `log.dir` in the same source.

@@ -8,6 +8,7 @@ mod compaction;
 mod copies;
 mod errors;
 mod history;
+mod store;
 mod txns;
 
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 use store_adapter::journal::JournalCounters;
-use store_adapter::store::StoreError;
+use store_adapter::store::{LogStore, StoreError};
 use store_adapter::volume::SyncCounters;
 
 use self::copies::{HistoryMetrics, JournalMetrics, OffsetMetrics, VolumeMetrics};
@@ -286,6 +287,12 @@ impl Metrics {
 
     pub(crate) fn with_transactions(mut self, txns: &TxnMetrics) -> Self {
         txns.register(&mut self.registry);
+        self
+    }
+
+    pub(crate) fn with_store(mut self, store: &Arc<dyn LogStore>) -> Self {
+        let requests = store::StoreRequests(Arc::clone(store));
+        self.registry.register_collector(Box::new(requests));
         self
     }
 

@@ -6,4 +6,9 @@ pub mod journal;
 #[cfg(feature = "sled")]
 pub mod kv;
 pub mod memory;
+#[cfg(feature = "postgres")]
+pub mod postgres;
+pub mod remote;
+pub mod server;
+mod shards;
 pub mod strict;

@@ -18,7 +18,9 @@
 mod commit;
 pub mod offline;
 pub(crate) mod registry;
+mod requests;
 mod rewrite;
+mod rules;
 
 use std::fmt::Debug;
 
@@ -32,6 +34,7 @@ use crate::runtime::BoxFuture;
 use crate::volume::FileRange;
 
 pub use commit::Commit;
+pub use requests::{Requests, Tally};
 pub use rewrite::{Left, Rewrite, Rewritten, Sieve};
 
 /// The outcome of a store call.
@@ -282,6 +285,14 @@ pub fn read_and_pass(
     id: LogId,
     wanted: Wanted,
 ) -> StoreFuture<'_, Vec<Passed>> {
+    pass_read(store, id, wanted)
+}
+
+fn pass_read<S: LogStore + ?Sized>(
+    store: &S,
+    id: LogId,
+    wanted: Wanted,
+) -> StoreFuture<'_, Vec<Passed>> {
     let read = if wanted.within {
         store.read_within(id, wanted.from, wanted.max_bytes, wanted.upto)
     } else {
@@ -324,11 +335,18 @@ pub struct ShardInfo {
     pub dropped_tail_bytes: u64,
 }
 
-/// A store of logs. Object safe: adapters are chosen by URL at run time. No default bodies: a
-/// store answers everything itself.
+/// A store of logs. Object safe: adapters are chosen by URL at run time. For a store on a server,
+/// implement the smaller [`crate::remote::Engine`] instead.
 pub trait LogStore: Send + Sync + Debug + 'static {
     /// What this store can do.
     fn caps(&self) -> Caps;
+
+    /// Prepares a store that lies outside the volume, before any shard is opened. It fails if the
+    /// store belongs to another cluster, has a newer format or cannot give the guarantees.
+    fn attach<'a>(&'a self, cluster_id: &'a str) -> StoreFuture<'a, ()> {
+        let _ = cluster_id;
+        Box::pin(std::future::ready(Ok(())))
+    }
 
     /// Claims a shard under `owner` and recovers it; returns when what it holds is durable.
     /// A claim by a higher owner is [`StoreError::Fenced`].
@@ -397,7 +415,9 @@ pub trait LogStore: Send + Sync + Debug + 'static {
 
     /// As [`LogStore::read`] or [`LogStore::read_within`], for who only passes the batches on: of
     /// some it may be told where they lie.
-    fn pass_on(&self, id: LogId, wanted: Wanted) -> StoreFuture<'_, Vec<Passed>>;
+    fn pass_on(&self, id: LogId, wanted: Wanted) -> StoreFuture<'_, Vec<Passed>> {
+        pass_read(self, id, wanted)
+    }
 
     /// The first batch, in offset order, that does not end before `from` and whose largest
     /// timestamp is at least `timestamp_ms`; `None` when there is none below the durable end.
@@ -419,7 +439,10 @@ pub trait LogStore: Send + Sync + Debug + 'static {
     /// How the log lies from the offset `from` on, as far as that is known without I/O: parts, in
     /// order, each of one piece or of many. A part that begins before `from` is told whole. `None`
     /// when the log is not open here, or the store keeps no such account.
-    fn parts(&self, id: LogId, from: i64) -> Option<Vec<Piece>>;
+    fn parts(&self, id: LogId, from: i64) -> Option<Vec<Piece>> {
+        let _ = (id, from);
+        None
+    }
 
     /// What is known without I/O of the bytes that the log takes. `None` when the log is not open
     /// here.
@@ -427,7 +450,10 @@ pub trait LogStore: Send + Sync + Debug + 'static {
 
     /// Behind the last batch that [`LogStore::rewrite`] may change without closing something first,
     /// without I/O. `None` when the log is not open here, or the store rewrites nothing.
-    fn settled(&self, id: LogId) -> Option<i64>;
+    fn settled(&self, id: LogId) -> Option<i64> {
+        let _ = id;
+        None
+    }
 
     /// Replaces batches by what a sieve leaves of them, in order of offset, part by part. A part is
     /// replaced as a whole and durably, under readers and under a crash: what is read is the old
@@ -439,13 +465,23 @@ pub trait LogStore: Send + Sync + Debug + 'static {
     /// # Errors
     /// [`StoreError::Fenced`] when the log is another's; nothing was changed then or later.
     /// [`StoreError::Unsupported`] where [`LogStore::settled`] is always `None`.
-    fn rewrite(&self, rewrite: Rewrite) -> StoreFuture<'_, Rewritten>;
+    fn rewrite(&self, rewrite: Rewrite) -> StoreFuture<'_, Rewritten> {
+        drop(rewrite);
+        Box::pin(std::future::ready(Err(StoreError::Unsupported(
+            "compaction",
+        ))))
+    }
 
     /// Start and durable end, without I/O. `None` when the log is not open here.
     fn bounds(&self, id: LogId) -> Option<Bounds>;
 
     /// Follows [`LogStore::bounds`].
     fn watch(&self, id: LogId) -> Option<watch::Receiver<Bounds>>;
+
+    /// The requests of a store on a server.
+    fn requests(&self) -> Option<&Requests> {
+        None
+    }
 
     /// Commits what is queued, then closes every shard in order.
     fn close(&self) -> StoreFuture<'_, ()>;

@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::{Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{ChildStdout, Command, ExitStatus, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -12,6 +13,7 @@ use serde::Deserialize;
 
 use crate::http;
 use crate::process::{Port, Process, free_port, read_line, repository};
+use crate::servers::{Server, credentials};
 use crate::wallclock::{now, poll_until};
 
 /// How long the gateway may take to print its addresses.
@@ -33,6 +35,8 @@ pub struct GatewayOptions {
     pub env: Vec<(String, String)>,
     /// The binary, if it is not the one under test.
     pub binary: Option<PathBuf>,
+    /// Keeps the records, in a store that belongs to the data directory.
+    pub server: Option<Arc<Server>>,
 }
 
 /// A running gateway.
@@ -256,6 +260,10 @@ fn launch(
     command.args(["--override", "log.retention.ms=-1"]);
     for setting in &options.overrides {
         command.args(["--override", setting]);
+    }
+    if let Some(server) = &options.server {
+        command.args(["--store", &server.url(&Server::name_for(data_dir))]);
+        command.envs(credentials());
     }
     command
         .args(&options.args)

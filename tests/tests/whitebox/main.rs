@@ -8,6 +8,7 @@ mod power_cuts;
 #[rustfmt::skip]
 mod released_api;
 mod repair;
+mod servers;
 mod simulation;
 mod store_command;
 mod transactions;

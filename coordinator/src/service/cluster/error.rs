@@ -112,6 +112,9 @@ pub enum StartError {
     /// The remembered cluster id can't be read or written.
     #[error("failed to read or write the local cluster id file: {0}")]
     Identity(String),
+    /// The store cannot be used with this volume.
+    #[error("failed to open the store: {0}")]
+    Store(String),
     /// The process is shutting down.
     #[error("the broker was stopped during startup")]
     Stopped,

@@ -9,9 +9,11 @@ use super::asked::Rewrites;
 use super::extents::LogIndex;
 use super::files::shard_dir;
 use super::queue::Queue;
+use crate::backends::shards::Written;
 use crate::ids::{LogId, ShardId};
 use crate::store::registry::Registered;
 use crate::store::{Bounds, StoreError};
+use crate::volume::VolumePath;
 
 /// A shard that is open, or was.
 #[derive(Debug)]
@@ -25,23 +27,32 @@ pub(crate) struct Shard {
 }
 
 impl Shard {
-    /// Stands for a shard while it is opened: refuses everything, for now.
-    pub(crate) fn being_opened(id: ShardId) -> Arc<Self> {
-        let queue = Queue::new(0);
-        queue.close(&StoreError::Offline(format!(
-            "{}: the shard is being opened",
-            shard_dir(id)
-        )));
-        Arc::new(Self {
+    /// A shard that takes commands.
+    pub(crate) fn new(id: ShardId, queue_bytes: usize) -> Self {
+        Self {
             id,
-            queue,
-            rewrites: Rewrites::default(),
-        })
+            queue: Queue::new(queue_bytes),
+            rewrites: Rewrites::new(),
+        }
     }
 
     /// Why the shard serves nothing, if it does not.
     pub(crate) fn check(&self) -> Result<(), StoreError> {
         self.queue.closed().map_or(Ok(()), Err)
+    }
+}
+
+impl Written for Shard {
+    fn dir(id: ShardId) -> VolumePath {
+        shard_dir(id)
+    }
+
+    fn id(&self) -> ShardId {
+        self.id
+    }
+
+    fn queue(&self) -> &Queue {
+        &self.queue
     }
 }
 

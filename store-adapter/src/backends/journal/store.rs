@@ -1,28 +1,27 @@
 //! [`LogStore`] over the journals of a volume.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use uuid::Uuid;
 
-use super::asked::Rewrites;
 use super::failing::Failing;
 use super::file::FileId;
-use super::files::{Files, shard_dir};
+use super::files::Files;
 use super::index::IndexStore;
-use super::queue::{Command, Queue, Reply};
+use super::queue::Command;
 use super::reader::{self, Range};
 use super::shard::{Log, Registry, Shard};
 use super::shard_task::run_shard;
 use super::through;
 use super::writer::Parts;
 use super::{JournalConfig, keeper};
+use crate::backends::shards::{Shards, Task, ask, submit};
 use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
-use crate::runtime::{BoxFuture, Env};
+use crate::runtime::Env;
 use crate::store::{
     AtomicScope, Bounds, Caps, Commit, LogBatches, LogInfo, LogState, LogStore, Op, Passed, Piece,
     Rewrite, Rewritten, ShardInfo, Size, StoreError, StoreFuture, StoredBatch, Wanted,
@@ -32,10 +31,6 @@ use crate::volume::owned::OwnedFiles;
 
 /// Reading tasks.
 const READERS: usize = 2;
-/// Most operations of one group.
-const OPS_MAX: usize = 16_384;
-/// Longest topic name that a journal keeps, bytes.
-const NAME_MAX: usize = 4096;
 
 /// The store of journals on one volume.
 #[derive(Debug)]
@@ -45,21 +40,12 @@ pub struct JournalStore {
     owned: OwnedFiles,
     files: Arc<Files>,
     registry: Arc<Registry>,
-    shards: RwLock<BTreeMap<ShardId, Arc<Shard>>>,
+    shards: Shards<Shard>,
     /// Each shard's writer, if it runs or ran. Opening and closing a shard take turns at its lock.
     tasks: Mutex<BTreeMap<ShardId, Arc<tokio::sync::Mutex<Option<Task>>>>>,
     known: Arc<Mutex<BTreeMap<FileId, u64>>>,
     readers: Vec<mpsc::Sender<reader::Job>>,
     next_reader: AtomicUsize,
-}
-
-/// A writer's end can be awaited.
-struct Task(BoxFuture<'static, ()>);
-
-impl fmt::Debug for Task {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Task")
-    }
 }
 
 impl JournalStore {
@@ -88,7 +74,7 @@ impl JournalStore {
             config,
             files,
             registry: Arc::default(),
-            shards: RwLock::default(),
+            shards: Shards::new(),
             tasks: Mutex::default(),
             known: Arc::default(),
             readers,
@@ -121,43 +107,9 @@ impl JournalStore {
     }
 
     fn log(&self, id: LogId) -> Result<Arc<Log>, StoreError> {
-        self.registry.get(id).ok_or_else(|| {
-            // A shard that is not open may have it.
-            let shards = self.shards.read();
-            let closed = shards.values().find_map(|shard| shard.check().err());
-            closed.unwrap_or(StoreError::NotFound)
-        })
-    }
-
-    /// The one shard of all `ops`.
-    fn shard_of(&self, ops: &[Op]) -> Result<Option<Arc<Shard>>, StoreError> {
-        if ops.len() > OPS_MAX {
-            return Err(StoreError::Unsupported("too many operations in one write"));
-        }
-        let mut shard: Option<Arc<Shard>> = None;
-        for op in ops {
-            let log = self.log(op.log())?;
-            match &shard {
-                Some(shard) if shard.id != log.shard.id => {
-                    return Err(StoreError::Unsupported("an atomic write across shards"));
-                }
-                Some(_) => {}
-                None => shard = Some(Arc::clone(&log.shard)),
-            }
-        }
-        Ok(shard)
-    }
-
-    /// Queues a command on `shard` and waits for its outcome.
-    async fn ask<T>(
-        shard: &Shard,
-        command: impl FnOnce(Reply<T>) -> Command,
-    ) -> Result<T, StoreError> {
-        let (reply, outcome) = oneshot::channel();
-        shard.queue.push(command(reply));
-        outcome
-            .await
-            .unwrap_or(Err(StoreError::Uncertain { fenced: false }))
+        self.registry
+            .get(id)
+            .ok_or_else(|| self.shards.unknown_log())
     }
 
     async fn open(&self, id: ShardId, owner: OwnerEpoch) -> Result<ShardInfo, StoreError> {
@@ -165,16 +117,11 @@ impl JournalStore {
         let mut writer = turn.lock().await;
         let ready = self.files.local().open().await;
         ready.map_err(|error| StoreError::Offline(error.to_string()))?;
-        // Until the logs are known again, nobody may take them for gone.
-        let before = self.shards.write().insert(id, Shard::being_opened(id));
+        let before = self.shards.begin_opening(Shard::new(id, 0));
         if let Some(task) = writer.take() {
             self.end(id, before, task).await;
         }
-        let shard = Arc::new(Shard {
-            id,
-            queue: Queue::new(self.config.queue_bytes),
-            rewrites: Rewrites::new(),
-        });
+        let shard = Arc::new(Shard::new(id, self.config.queue_bytes));
         let (jobs, queue) = mpsc::channel(keeper::JOBS_MAX);
         let all = Arc::new(AtomicBool::new(true));
         let (files, clock) = (Arc::clone(&self.files), Arc::clone(&self.env.clock));
@@ -199,18 +146,13 @@ impl JournalStore {
         *writer = Some(Task(task));
         let outcome = outcome.await;
         // Also after a failure: its queue says why.
-        self.shards.write().insert(id, shard);
+        self.shards.insert(shard);
         outcome.unwrap_or_else(|_| Err(StoreError::Offline("the writer has stopped".to_owned())))
     }
 
     /// Closes a shard and waits for the end of its writer.
     async fn end(&self, id: ShardId, shard: Option<Arc<Shard>>, task: Task) {
-        if let Some(shard) = shard
-            && let Err(error) = Self::ask(&shard, Command::Close).await
-        {
-            tracing::debug!(shard = id.0, %error, "the shard was already closed");
-        }
-        task.0.await;
+        task.end(shard).await;
         self.registry.remove_shard(id);
         self.files.remove_shard(id);
     }
@@ -218,7 +160,7 @@ impl JournalStore {
     async fn close_one(&self, id: ShardId) -> Result<(), StoreError> {
         let turn = Arc::clone(self.tasks.lock().entry(id).or_default());
         let mut writer = turn.lock().await;
-        let shard = self.shards.write().remove(&id);
+        let shard = self.shards.remove(id);
         if let Some(task) = writer.take() {
             self.end(id, shard, task).await;
         }
@@ -233,14 +175,6 @@ impl JournalStore {
         Ok(())
     }
 
-    async fn delete_topic(&self, topic: Uuid) -> Result<(), StoreError> {
-        let shards: Vec<Arc<Shard>> = self.shards.read().values().cloned().collect();
-        for shard in shards {
-            Self::ask(&shard, |reply| Command::Delete(topic, reply)).await?;
-        }
-        Ok(())
-    }
-
     async fn rewrite_log(&self, rewrite: Rewrite) -> Result<Rewritten, StoreError> {
         let log = self.log(rewrite.log)?;
         log.check()?;
@@ -249,29 +183,6 @@ impl JournalStore {
         drop(log);
         let ended = || StoreError::Offline("the shard is closed".to_owned());
         outcome.await.map_err(|_| ended())?
-    }
-
-    async fn create_log(&self, id: LogId, name: &str, shard: ShardId) -> Result<(), StoreError> {
-        if name.len() > NAME_MAX {
-            return Err(StoreError::Unsupported("the topic name is too long"));
-        }
-        let open = self.shards.read().get(&shard).cloned();
-        let shard = open.ok_or_else(|| not_open(shard))?;
-        let name = name.to_owned();
-        Self::ask(&shard, |reply| Command::Create(id, name, reply)).await
-    }
-}
-
-fn not_open(shard: ShardId) -> StoreError {
-    StoreError::Offline(format!("{}: the shard is not open", shard_dir(shard)))
-}
-
-impl Drop for JournalStore {
-    fn drop(&mut self) {
-        for shard in self.shards.get_mut().values() {
-            let (reply, _) = oneshot::channel();
-            shard.queue.push(Command::Close(reply));
-        }
     }
 }
 
@@ -295,18 +206,15 @@ impl LogStore for JournalStore {
     }
 
     fn check_shard(&self, shard: ShardId) -> Result<(), StoreError> {
-        match self.shards.read().get(&shard) {
-            Some(shard) => shard.check(),
-            None => Err(not_open(shard)),
-        }
+        self.shards.check(shard)
     }
 
     fn create<'a>(&'a self, id: LogId, name: &'a str, shard: ShardId) -> StoreFuture<'a, ()> {
-        Box::pin(self.create_log(id, name, shard))
+        Box::pin(self.shards.create(id, name, shard))
     }
 
     fn delete(&self, topic: Uuid) -> StoreFuture<'_, ()> {
-        Box::pin(self.delete_topic(topic))
+        Box::pin(self.shards.delete(topic))
     }
 
     fn list(&self) -> StoreFuture<'_, Vec<LogInfo>> {
@@ -324,20 +232,13 @@ impl LogStore for JournalStore {
     fn acquire(&self, id: LogId, epoch: LeaderEpoch) -> StoreFuture<'_, LogState> {
         Box::pin(async move {
             let log = self.log(id)?;
-            Self::ask(&log.shard, |reply| Command::Acquire(id, epoch, reply)).await
+            ask(&*log.shard, |reply| Command::Acquire(id, epoch, reply)).await
         })
     }
 
     fn submit(&self, ops: Vec<Op>) -> Commit {
-        match self.shard_of(&ops) {
-            Ok(Some(shard)) => {
-                let (reply, commit) = Commit::pair();
-                shard.queue.push(Command::Group(ops, reply));
-                commit
-            }
-            Ok(None) => Commit::ready(Ok(())),
-            Err(error) => Commit::ready(Err(error)),
-        }
+        let commit = submit(ops, |id| Ok(Arc::clone(&self.log(id)?.shard)));
+        commit.unwrap_or_else(|error| Commit::ready(Err(error)))
     }
 
     fn read(

@@ -9,9 +9,11 @@ use tokio::sync::watch;
 use super::db::Db;
 use super::state::Entry;
 use crate::backends::journal::queue::Queue;
+use crate::backends::shards::Written;
 use crate::ids::{LogId, ShardId};
 use crate::store::registry::Registered;
 use crate::store::{Bounds, Size, StoreError};
+use crate::volume::VolumePath;
 
 /// A shard that is open, or was.
 #[derive(Debug)]
@@ -52,6 +54,20 @@ impl Shard {
             tracing::error!(shard = self.id.0, %error, "the shard is offline");
             self.queue.close(error);
         }
+    }
+}
+
+impl Written for Shard {
+    fn dir(id: ShardId) -> VolumePath {
+        super::kv_dir(id)
+    }
+
+    fn id(&self) -> ShardId {
+        self.id
+    }
+
+    fn queue(&self) -> &Queue {
+        &self.queue
     }
 }
 

@@ -16,6 +16,7 @@ use super::reader::Reader;
 use super::state::Replace;
 use super::store::KvStore;
 use crate::backends::journal::queue::Command;
+use crate::backends::shards::ask;
 use crate::record::batch::BatchHeader;
 use crate::record::rebuild::filler;
 use crate::runtime::Pace;
@@ -94,7 +95,7 @@ impl KvStore {
             if let Some(replace) = part.replace {
                 moved += part.bytes_after;
                 let command = |reply| Command::Replace(Box::new(replace), reply);
-                match Self::ask(&log.shard, command).await {
+                match ask(&*log.shard, command).await {
                     Err(StoreError::OutOfRange { .. }) => continue,
                     done => done?,
                 }

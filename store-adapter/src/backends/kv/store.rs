@@ -1,36 +1,32 @@
 //! [`LogStore`] over the databases of a volume.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use uuid::Uuid;
 
+use super::KvConfig;
 use super::reader::{self, Job, Range, Reader};
 use super::recovery::{self, Request};
 use super::shard::{Log, Registry, Shard};
 use super::writer::{Parts, Writer};
-use super::{KvConfig, kv_dir};
 use crate::backends::journal::queue::{Command, Reply, answer};
+use crate::backends::shards::{Shards, Task, ask, submit};
 use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
-use crate::runtime::{BoxFuture, Env};
+use crate::runtime::Env;
 use crate::store::{
-    AtomicScope, Bounds, Caps, Commit, LogInfo, LogState, LogStore, Op, Passed, Piece, Rewrite,
-    Rewritten, ShardInfo, Size, StoreError, StoreFuture, StoredBatch, Wanted, read_and_pass,
+    AtomicScope, Bounds, Caps, Commit, LogInfo, LogState, LogStore, Op, Piece, Rewrite, Rewritten,
+    ShardInfo, Size, StoreError, StoreFuture, StoredBatch,
 };
 use crate::volume::Volume;
 use crate::volume::owned::OwnedFiles;
 
 /// Reading tasks.
 const READERS: usize = 2;
-/// Most operations of one group.
-const OPS_MAX: usize = 16_384;
-/// Longest topic name that is kept, bytes.
-const NAME_MAX: usize = 4096;
 
 /// The store of databases on one volume, which is a directory of this machine.
 #[derive(Debug)]
@@ -40,7 +36,7 @@ pub struct KvStore {
     owned: OwnedFiles,
     root: PathBuf,
     registry: Arc<Registry>,
-    shards: RwLock<BTreeMap<ShardId, Arc<Shard>>>,
+    shards: Shards<Shard>,
     /// Writers that run or ran, one per shard; the lock makes opening and closing take turns.
     tasks: tokio::sync::Mutex<BTreeMap<ShardId, Task>>,
     /// Shards of which a sync failed.
@@ -49,15 +45,6 @@ pub struct KvStore {
     next_reader: AtomicUsize,
     /// Logs are compacted in turn: the pace of one is that of all.
     pub(super) sifting: tokio::sync::Mutex<()>,
-}
-
-/// A writer's end can be awaited.
-struct Task(BoxFuture<'static, ()>);
-
-impl fmt::Debug for Task {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Task")
-    }
 }
 
 impl KvStore {
@@ -83,7 +70,7 @@ impl KvStore {
             config,
             root: root.into(),
             registry: Arc::default(),
-            shards: RwLock::default(),
+            shards: Shards::new(),
             tasks: tokio::sync::Mutex::default(),
             sifting: tokio::sync::Mutex::default(),
             unsynced: Arc::default(),
@@ -93,12 +80,9 @@ impl KvStore {
     }
 
     pub(super) fn log(&self, id: LogId) -> Result<Arc<Log>, StoreError> {
-        self.registry.get(id).ok_or_else(|| {
-            // A shard that is not open may have it.
-            let shards = self.shards.read();
-            let closed = shards.values().find_map(|shard| shard.check().err());
-            closed.unwrap_or(StoreError::NotFound)
-        })
+        self.registry
+            .get(id)
+            .ok_or_else(|| self.shards.unknown_log())
     }
 
     /// A log that is served.
@@ -106,25 +90,6 @@ impl KvStore {
         let log = self.registry.get(id)?;
         log.shard.check().ok()?;
         Some(log)
-    }
-
-    /// The one shard of all `ops`.
-    fn shard_of(&self, ops: &[Op]) -> Result<Option<Arc<Shard>>, StoreError> {
-        if ops.len() > OPS_MAX {
-            return Err(StoreError::Unsupported("too many operations in one write"));
-        }
-        let mut shard: Option<Arc<Shard>> = None;
-        for op in ops {
-            let log = self.log(op.log())?;
-            match &shard {
-                Some(shard) if shard.id != log.shard.id => {
-                    return Err(StoreError::Unsupported("an atomic write across shards"));
-                }
-                Some(_) => {}
-                None => shard = Some(Arc::clone(&log.shard)),
-            }
-        }
-        Ok(shard)
     }
 
     /// Has `read` done by a reading task.
@@ -141,22 +106,9 @@ impl KvStore {
         reader::ask(task, move || read(Reader { log, registry })).await
     }
 
-    /// Queues a command on `shard` and waits for its outcome.
-    pub(super) async fn ask<T>(
-        shard: &Shard,
-        command: impl FnOnce(Reply<T>) -> Command,
-    ) -> Result<T, StoreError> {
-        let (reply, outcome) = oneshot::channel();
-        shard.queue.push(command(reply));
-        outcome
-            .await
-            .unwrap_or(Err(StoreError::Uncertain { fenced: false }))
-    }
-
     async fn open(&self, id: ShardId, owner: OwnerEpoch) -> Result<ShardInfo, StoreError> {
         let mut tasks = self.tasks.lock().await;
-        // Until the logs are known again, nobody may take them for gone.
-        let before = self.shards.write().insert(id, being_opened(id));
+        let before = self.shards.begin_opening(Shard::new(id, 0));
         if let Some(task) = tasks.remove(&id) {
             self.end(id, before, task).await;
         }
@@ -177,7 +129,7 @@ impl KvStore {
         tasks.insert(id, Task(self.env.runtime.spawn_io(&name, task)));
         let outcome = outcome.await;
         // Also after a failure: its queue says why.
-        self.shards.write().insert(id, Arc::clone(&shard));
+        self.shards.insert(Arc::clone(&shard));
         outcome.unwrap_or_else(|_| {
             let error = recovery::ended(id);
             shard.queue.close(&error);
@@ -187,55 +139,18 @@ impl KvStore {
 
     /// Closes a shard and waits for the end of its writer.
     async fn end(&self, id: ShardId, shard: Option<Arc<Shard>>, task: Task) {
-        if let Some(shard) = shard
-            && let Err(error) = Self::ask(&shard, Command::Close).await
-        {
-            tracing::debug!(shard = id.0, %error, "the shard was already closed");
-        }
-        task.0.await;
+        task.end(shard).await;
         self.registry.remove_shard(id);
     }
 
     async fn close_all(&self) -> Result<(), StoreError> {
         let mut tasks = self.tasks.lock().await;
         while let Some((id, task)) = tasks.pop_first() {
-            let shard = self.shards.write().remove(&id);
+            let shard = self.shards.remove(id);
             self.end(id, shard, task).await;
         }
         Ok(())
     }
-
-    async fn delete_topic(&self, topic: Uuid) -> Result<(), StoreError> {
-        let shards: Vec<Arc<Shard>> = self.shards.read().values().cloned().collect();
-        for shard in shards {
-            Self::ask(&shard, |reply| Command::Delete(topic, reply)).await?;
-        }
-        Ok(())
-    }
-
-    async fn create_log(&self, id: LogId, name: &str, shard: ShardId) -> Result<(), StoreError> {
-        if name.len() > NAME_MAX {
-            return Err(StoreError::Unsupported("the topic name is too long"));
-        }
-        let open = self.shards.read().get(&shard).cloned();
-        let shard = open.ok_or_else(|| not_open(shard))?;
-        let name = name.to_owned();
-        Self::ask(&shard, |reply| Command::Create(id, name, reply)).await
-    }
-}
-
-fn not_open(shard: ShardId) -> StoreError {
-    StoreError::Offline(format!("{}: the shard is not open", kv_dir(shard)))
-}
-
-/// Stands for a shard while it is opened: refuses everything, for now.
-fn being_opened(id: ShardId) -> Arc<Shard> {
-    let shard = Shard::new(id, 0);
-    shard.queue.close(&StoreError::Offline(format!(
-        "{}: the shard is being opened",
-        kv_dir(id)
-    )));
-    Arc::new(shard)
 }
 
 /// What a shard's task is made of.
@@ -296,15 +211,6 @@ impl Opening {
     }
 }
 
-impl Drop for KvStore {
-    fn drop(&mut self) {
-        for shard in self.shards.get_mut().values() {
-            let (reply, _) = oneshot::channel();
-            shard.queue.push(Command::Close(reply));
-        }
-    }
-}
-
 impl LogStore for KvStore {
     fn caps(&self) -> Caps {
         Caps {
@@ -321,18 +227,15 @@ impl LogStore for KvStore {
     }
 
     fn check_shard(&self, shard: ShardId) -> Result<(), StoreError> {
-        match self.shards.read().get(&shard) {
-            Some(shard) => shard.check(),
-            None => Err(not_open(shard)),
-        }
+        self.shards.check(shard)
     }
 
     fn create<'a>(&'a self, id: LogId, name: &'a str, shard: ShardId) -> StoreFuture<'a, ()> {
-        Box::pin(self.create_log(id, name, shard))
+        Box::pin(self.shards.create(id, name, shard))
     }
 
     fn delete(&self, topic: Uuid) -> StoreFuture<'_, ()> {
-        Box::pin(self.delete_topic(topic))
+        Box::pin(self.shards.delete(topic))
     }
 
     fn list(&self) -> StoreFuture<'_, Vec<LogInfo>> {
@@ -350,20 +253,13 @@ impl LogStore for KvStore {
     fn acquire(&self, id: LogId, epoch: LeaderEpoch) -> StoreFuture<'_, LogState> {
         Box::pin(async move {
             let log = self.log(id)?;
-            Self::ask(&log.shard, |reply| Command::Acquire(id, epoch, reply)).await
+            ask(&*log.shard, |reply| Command::Acquire(id, epoch, reply)).await
         })
     }
 
     fn submit(&self, ops: Vec<Op>) -> Commit {
-        match self.shard_of(&ops) {
-            Ok(Some(shard)) => {
-                let (reply, commit) = Commit::pair();
-                shard.queue.push(Command::Group(ops, reply));
-                commit
-            }
-            Ok(None) => Commit::ready(Ok(())),
-            Err(error) => Commit::ready(Err(error)),
-        }
+        let commit = submit(ops, |id| Ok(Arc::clone(&self.log(id)?.shard)));
+        commit.unwrap_or_else(|error| Commit::ready(Err(error)))
     }
 
     fn read_within(
@@ -398,10 +294,6 @@ impl LogStore for KvStore {
         Box::pin(self.read_with(id, move |reader| reader.read(range)))
     }
 
-    fn pass_on(&self, id: LogId, wanted: Wanted) -> StoreFuture<'_, Vec<Passed>> {
-        read_and_pass(self, id, wanted)
-    }
-
     fn find_time(
         &self,
         id: LogId,
@@ -413,11 +305,6 @@ impl LogStore for KvStore {
 
     fn pieces(&self, id: LogId, from: i64, min_bytes: u64) -> StoreFuture<'_, Vec<Piece>> {
         Box::pin(self.read_with(id, move |reader| reader.pieces(from, min_bytes)))
-    }
-
-    fn parts(&self, _: LogId, _: i64) -> Option<Vec<Piece>> {
-        // Keys are walked where they are needed.
-        None
     }
 
     fn size(&self, id: LogId) -> Option<Size> {

@@ -16,9 +16,8 @@ use uuid::Uuid;
 use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
 use crate::record::batch::BatchHeader;
 use crate::store::{
-    Append, AtomicScope, Bounds, Caps, Commit, Durability, LogInfo, LogState, LogStore, Op, Passed,
-    Piece, Rewrite, Rewritten, ShardInfo, Size, StoreError, StoreFuture, StoredBatch, Wanted,
-    read_and_pass,
+    Append, AtomicScope, Bounds, Caps, Commit, Durability, LogInfo, LogState, LogStore, Op, Piece,
+    Rewrite, Rewritten, ShardInfo, Size, StoreError, StoreFuture, StoredBatch,
 };
 
 /// Largest batch that [`MemoryStore::new`] takes, bytes.
@@ -116,7 +115,7 @@ impl MemoryStore {
                 epoch: log.epoch,
                 bounds: *log.bounds.borrow(),
             });
-            self.stage(op, state)?;
+            op.apply(state.epoch, &mut state.bounds, self.max_append)?;
         }
         for op in ops {
             if let (Some(log), Op::Append(append)) = (shared.logs.get_mut(&op.log()), op) {
@@ -127,46 +126,6 @@ impl MemoryStore {
             if let Some(log) = shared.logs.get_mut(&id) {
                 log.drop_below(state.bounds.start);
                 log.bounds.send_replace(state.bounds);
-            }
-        }
-        Ok(())
-    }
-
-    fn stage(&self, op: &Op, state: &mut Staged) -> Result<(), StoreError> {
-        match op {
-            Op::Append(append) => {
-                if state.epoch != Some(append.epoch) {
-                    return Err(StoreError::Fenced);
-                }
-                if append.batch.total_len() > self.max_append {
-                    return Err(StoreError::TooLarge {
-                        max: self.max_append,
-                    });
-                }
-                let header = append.batch.header();
-                if append.expect_end != state.bounds.end {
-                    return Err(StoreError::EndMismatch {
-                        end: state.bounds.end,
-                    });
-                }
-                if header.base_offset != append.expect_end || header.last_offset_delta < 0 {
-                    return Err(StoreError::Unsupported(
-                        "a batch whose offsets do not continue from the log end offset",
-                    ));
-                }
-                state.bounds.end = header.last_offset().saturating_add(1);
-            }
-            Op::Trim { epoch, start, .. } => {
-                if state.epoch != Some(*epoch) {
-                    return Err(StoreError::Fenced);
-                }
-                if *start > state.bounds.end {
-                    return Err(StoreError::OutOfRange {
-                        start: state.bounds.start,
-                        end: state.bounds.end,
-                    });
-                }
-                state.bounds.start = state.bounds.start.max(*start);
             }
         }
         Ok(())
@@ -404,10 +363,6 @@ impl LogStore for MemoryStore {
         upto: i64,
     ) -> StoreFuture<'_, Vec<StoredBatch>> {
         ready(self.read_log(id, from, max_bytes, upto, true))
-    }
-
-    fn pass_on(&self, id: LogId, wanted: Wanted) -> StoreFuture<'_, Vec<Passed>> {
-        read_and_pass(self, id, wanted)
     }
 
     fn find_time(

@@ -3,6 +3,7 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
@@ -13,8 +14,10 @@ use super::watermarks::WatermarkClient;
 use crate::cluster::Cluster;
 use crate::gatewayproc::{Gateway, GatewayOptions};
 use crate::oracle::{KafkaNode, OracleOptions};
+use crate::servers::{Product, Server};
 
 const START_LIMIT: Duration = Duration::from_mins(4);
+const SERVER_OUTAGE: Duration = Duration::from_secs(2);
 
 /// What is put under the load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +50,9 @@ impl Kind {
 pub struct Broker {
     node: Node,
     address: SocketAddr,
+    /// The store's server, and the number of outages so far. It is killed and restarted before
+    /// every other one.
+    server: Option<(Arc<Server>, usize)>,
 }
 
 #[derive(Debug)]
@@ -71,10 +77,22 @@ impl Broker {
     /// # Errors
     /// As there.
     pub fn start_with(kind: Kind, dir: &Path, settings: &[(&str, &str)]) -> anyhow::Result<Self> {
+        Self::start_on(kind, None, dir, settings)
+    }
+
+    /// [`Broker::start_with`], with the records on a server of its own.
+    pub fn start_on(
+        kind: Kind,
+        store: Option<Product>,
+        dir: &Path,
+        settings: &[(&str, &str)],
+    ) -> anyhow::Result<Self> {
+        let server = store.map(Server::start).transpose()?;
         let mut overrides = vec![format!("num.partitions={PARTITIONS}")];
         overrides.extend(settings.iter().map(|(key, value)| format!("{key}={value}")));
         let options = GatewayOptions {
             overrides,
+            server: server.clone(),
             ..GatewayOptions::default()
         };
         let (node, address) = match kind {
@@ -103,7 +121,12 @@ impl Broker {
                 (Node::Kafka(node), address)
             }
         };
-        let broker = Self { node, address };
+        let server = server.map(|server| (server, 0));
+        let broker = Self {
+            node,
+            address,
+            server,
+        };
         if kind != Kind::Cluster {
             broker.await_answer()?;
         }
@@ -129,6 +152,14 @@ impl Broker {
     /// # Errors
     /// If it had ended on its own before: a broker must survive its load.
     pub fn kill(&mut self) -> anyhow::Result<()> {
+        if let Some((server, outages)) = &mut self.server {
+            *outages += 1;
+            if *outages % 2 == 1 {
+                server.kill()?;
+                pause(SERVER_OUTAGE);
+                server.restart()?;
+            }
+        }
         let process = match &mut self.node {
             Node::Fencepost(gateway) => gateway.process(),
             Node::Kafka(node) => node.process(),

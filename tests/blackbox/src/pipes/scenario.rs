@@ -22,6 +22,7 @@ use crate::gatewayproc::binary;
 use crate::process::cache_dir;
 use crate::raw::batch::{BatchSpec, Record};
 use crate::raw::{RawClient, group, ops};
+use crate::servers::Product;
 
 const INPUT: &str = "flights";
 /// Records of one batch of the input.
@@ -51,6 +52,8 @@ pub struct Scenario {
     pub seed: u64,
     /// Spreads the input over this time. With zero, all of it is there from the start.
     pub lasting: Duration,
+    /// The server that keeps the records, if it is not the embedded store.
+    pub store: Option<Product>,
 }
 
 /// What a good run did.
@@ -77,7 +80,7 @@ pub fn run(kind: Kind, scenario: Scenario, dir: &Path) -> anyhow::Result<Report>
     if kind != Kind::Kafka {
         settings.push(("transaction.version", &version));
     }
-    let broker = Broker::start_with(kind, dir, &settings)?;
+    let broker = Broker::start_on(kind, scenario.store, dir, &settings)?;
     let limits = u32::try_from(scenario.records.div_ceil(LIMIT_RECORDS).max(1))?;
     let mut run = Run {
         scenario,

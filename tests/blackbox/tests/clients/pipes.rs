@@ -12,6 +12,7 @@ use anyhow::bail;
 use blackbox::flights::broker::Kind;
 use blackbox::pipes::Client;
 use blackbox::pipes::scenario::{Scenario, run};
+use blackbox::servers::Product;
 use blackbox::{env_number, kill_seed};
 
 fn pass(version: u8) -> anyhow::Result<()> {
@@ -30,6 +31,7 @@ fn pass(version: u8) -> anyhow::Result<()> {
         version,
         seed: kill_seed()?,
         lasting: Duration::ZERO,
+        store: None,
     };
     play(kind, scenario)
 }
@@ -67,14 +69,19 @@ fn librdkafka_and_java_through_a_kill() -> anyhow::Result<()> {
         version: 2,
         seed: kill_seed()?,
         lasting: Duration::ZERO,
+        store: None,
     };
     play(Kind::from_env()?, scenario)
 }
 
 /// One outage of a broker every 15 seconds, and half as many of clients.
 fn on_three_brokers(clients: &'static [Client], version: u8, seconds: u16) -> anyhow::Result<()> {
+    play(Kind::Cluster, outages(clients, version, seconds)?)
+}
+
+fn outages(clients: &'static [Client], version: u8, seconds: u16) -> anyhow::Result<Scenario> {
     let outages = usize::from(seconds / 15);
-    let scenario = Scenario {
+    Ok(Scenario {
         clients,
         records: usize::from(seconds) * 200,
         broker_kills: outages,
@@ -82,8 +89,8 @@ fn on_three_brokers(clients: &'static [Client], version: u8, seconds: u16) -> an
         version,
         seed: kill_seed()?,
         lasting: Duration::from_secs(seconds.into()),
-    };
-    play(Kind::Cluster, scenario)
+        store: None,
+    })
 }
 
 const THREE: &[Client] = &[Client::Librdkafka, Client::Java, Client::FranzGo];
@@ -104,4 +111,32 @@ fn three_brokers_for_ten_minutes_with_version_1() -> anyhow::Result<()> {
 #[ignore = "stage cluster: takes ten minutes"]
 fn three_brokers_for_ten_minutes_with_version_2() -> anyhow::Result<()> {
     on_three_brokers(THREE, 2, 600)
+}
+
+/// The server is killed once, and then the broker.
+fn briefly_on(store: Product) -> anyhow::Result<()> {
+    let scenario = Scenario {
+        lasting: Duration::ZERO,
+        store: Some(store),
+        ..outages(&THREE[..1], 2, 15)?
+    };
+    play(Kind::Fencepost, scenario)
+}
+
+fn three_brokers_on(store: Product) -> anyhow::Result<()> {
+    let seconds = env_number("FENCEPOST_PIPES_SECONDS", 600)?.try_into()?;
+    let (store, scenario) = (Some(store), outages(THREE, 2, seconds)?);
+    play(Kind::Cluster, Scenario { store, ..scenario })
+}
+
+#[test]
+#[ignore = "stage servers: needs PostgreSQL and librdkafka"]
+fn librdkafka_on_postgres() -> anyhow::Result<()> {
+    briefly_on(Product::Postgres)
+}
+
+#[test]
+#[ignore = "stage cluster: takes ten minutes"]
+fn three_brokers_on_postgres_for_ten_minutes() -> anyhow::Result<()> {
+    three_brokers_on(Product::Postgres)
 }

@@ -68,6 +68,7 @@ pub(crate) fn txn_version() -> u8 {
 /// Where our brokers keep records, if not where they do by themselves.
 fn store_arguments() -> Vec<String> {
     let store = std::env::var("FENCEPOST_WIRE_STORE").ok();
+    let store = store.filter(|store| store != "postgres:" && store != "s3:");
     let store = store.map(|store| ["--store".to_owned(), store]);
     store.into_iter().flatten().collect()
 }
@@ -123,6 +124,7 @@ impl Target {
             let options = GatewayOptions {
                 overrides: std::iter::once(version).chain(settings).collect(),
                 args: store_arguments(),
+                server: blackbox::servers::from_env(),
                 ..GatewayOptions::default()
             };
             let gateway = Gateway::start(&dir.path().join("data"), &options).unwrap();

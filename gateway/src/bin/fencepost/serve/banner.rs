@@ -47,6 +47,7 @@ fn text(config: &Config, addresses: &Addresses) -> String {
     let place = match &config.store {
         StoreKind::Sled => format!("sled: in {}", config.data_dir.display()),
         StoreKind::Kv { root } => format!("sled:?layout=kv in {}", root.display()),
+        StoreKind::Remote(server) => server.to_string(),
         StoreKind::Memory | StoreKind::Strict { .. } => format!("{}:", config.store.label()),
     };
     let mut text = format!(

@@ -35,6 +35,7 @@ fn options(_: usize) -> GatewayOptions {
     ];
     GatewayOptions {
         overrides: settings.map(str::to_owned).into(),
+        server: blackbox::servers::from_env(),
         ..GatewayOptions::default()
     }
 }

@@ -30,6 +30,7 @@ impl Node {
         ];
         let options = GatewayOptions {
             overrides: settings.map(str::to_owned).into(),
+            server: blackbox::servers::from_env(),
             ..GatewayOptions::default()
         };
         let gateway = Gateway::start(&dir.path().join("data"), &options).unwrap();

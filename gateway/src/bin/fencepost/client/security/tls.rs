@@ -5,12 +5,9 @@ use std::io::Read as _;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{self, WebPkiSupportedAlgorithms};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
-use rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls::ClientConfig;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use store_adapter::tls::{Verifier, provider};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -67,14 +64,6 @@ fn advice(error: &str) -> &'static str {
 }
 
 fn config(properties: &Properties) -> Result<ClientConfig> {
-    #[allow(
-        deprecated,
-        reason = "the post-quantum provider takes minutes to build"
-    )]
-    let provider = Arc::new(crypto::ring::default_provider());
-    let trusted = trusted(properties)?;
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(trusted.iter().cloned());
     let is = |key: &str, values: &[&str]| {
         let value = properties
             .0
@@ -82,14 +71,10 @@ fn config(properties: &Properties) -> Result<ClientConfig> {
             .map(|value| value.trim().to_ascii_lowercase());
         value.is_some_and(|value| values.contains(&value.as_str()))
     };
-    let verifier = Verifier {
-        roots,
-        trusted,
-        checks_chain: !is("enable.ssl.certificate.verification", &["false"]),
-        checks_name: !is("ssl.endpoint.identification.algorithm", &["", "none"]),
-        algorithms: provider.signature_verification_algorithms,
-    };
-    let builder = ClientConfig::builder_with_provider(provider)
+    let mut verifier = Verifier::new(trusted(properties)?);
+    verifier.checks_chain = !is("enable.ssl.certificate.verification", &["false"]);
+    verifier.checks_name = !is("ssl.endpoint.identification.algorithm", &["", "none"]);
+    let builder = ClientConfig::builder_with_provider(Arc::new(provider()))
         .with_safe_default_protocol_versions()?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
@@ -117,8 +102,8 @@ fn config(properties: &Properties) -> Result<ClientConfig> {
         .context("invalid client certificate or key")
 }
 
-/// The configured certificates, or those of the system.
-fn trusted(properties: &Properties) -> Result<Vec<CertificateDer<'static>>> {
+/// The configured certificates, if any.
+fn trusted(properties: &Properties) -> Result<Option<Vec<CertificateDer<'static>>>> {
     let keys = [
         "ssl.truststore.location",
         "ssl.truststore.certificates",
@@ -127,13 +112,15 @@ fn trusted(properties: &Properties) -> Result<Vec<CertificateDer<'static>>> {
     ];
     let password = properties.get(&["ssl.truststore.password"]);
     let Some(store) = load(properties, &keys, (password, None))? else {
-        return Ok(rustls_native_certs::load_native_certs().certs);
+        return Ok(None);
     };
     ensure!(
         !store.certificates.is_empty(),
         "the trust store has no certificate"
     );
-    Ok(store.certificates.into_iter().map(Into::into).collect())
+    Ok(Some(
+        store.certificates.into_iter().map(Into::into).collect(),
+    ))
 }
 
 /// Merges what these keys hold or point to; `None` if none is set.
@@ -167,60 +154,4 @@ fn read(path: &str) -> Result<Vec<u8>> {
         "the file is larger than 8 MiB"
     );
     Ok(bytes)
-}
-
-/// Verifies as Kafka's clients do: a certificate that is itself in the trust store needs no chain,
-/// and the host name check can be turned off alone.
-#[derive(Debug)]
-struct Verifier {
-    roots: RootCertStore,
-    trusted: Vec<CertificateDer<'static>>,
-    checks_chain: bool,
-    checks_name: bool,
-    algorithms: WebPkiSupportedAlgorithms,
-}
-
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        own: &CertificateDer<'_>,
-        chain: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        _ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        if self.checks_chain {
-            let parsed = ParsedCertificate::try_from(own)?;
-            if !self.trusted.contains(own) {
-                let all = self.algorithms.all;
-                verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, chain, now, all)?;
-            }
-            if self.checks_name {
-                verify_server_name(&parsed, name)?;
-            }
-        }
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls12_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls13_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
 }

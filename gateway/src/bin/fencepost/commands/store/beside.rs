@@ -8,16 +8,17 @@ use coordinator::volume::format::{
 };
 use coordinator::volume::layout::{Place, is_reserved, partition_of, topic_dir};
 use store_adapter::ids::LogId;
-use store_adapter::offline::{Finding, OfflineLog, StoredShard};
+use store_adapter::offline::{Finding, OfflineLog};
 use store_adapter::volume::{VolumeError, VolumePath};
 use uuid::Uuid;
 
+use super::shard::Shard;
 use super::{Opened, named};
 
 /// Files that are damaged, and logs that are less than such a file tells of, or gone.
 pub(super) async fn findings(opened: &Opened) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for log in opened.shards.iter().flat_map(StoredShard::logs) {
+    for log in opened.shards.iter().flat_map(Shard::logs) {
         // Of a store that is written, what lies beside a log is the younger one.
         let whole = !opened.live && log.damaged.is_none();
         let place = |of: fn(String, u32) -> Place| of(log.name.clone(), log.id.partition);
@@ -51,7 +52,7 @@ pub(super) async fn findings(opened: &Opened) -> Vec<Finding> {
 
 /// Logs of which there is nothing but what lies beside them.
 async fn lost_logs(opened: &Opened) -> Vec<Finding> {
-    let logs = opened.shards.iter().flat_map(StoredShard::logs);
+    let logs = opened.shards.iter().flat_map(Shard::logs);
     let known: BTreeSet<LogId> = logs.map(|log| log.id).collect();
     let mut findings = Vec::new();
     for topic in dirs(opened, &VolumePath::root(), &mut findings).await {

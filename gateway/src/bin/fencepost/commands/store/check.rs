@@ -8,9 +8,10 @@ use clap::Args;
 use coordinator::service::cluster::{Audit, AuditError, StartError, audit};
 use serde::Serialize;
 use store_adapter::local::ProcHost;
-use store_adapter::offline::{Finding, Layout, StoredShard};
+use store_adapter::offline::Finding;
 use store_adapter::runtime::Env;
 
+use super::shard::Shard;
 use super::{Opened, beside, failed};
 use crate::output::{Failure, Format, document};
 
@@ -75,7 +76,7 @@ impl Check {
         };
         for shard in &opened.shards {
             outcome.files += shard.files().len();
-            outcome.bytes += shard.files().iter().map(|file| file.bytes).sum::<u64>();
+            outcome.bytes += shard.bytes();
             outcome.logs += shard.logs().len();
             findings.extend(shard.check(self.deep).await);
         }
@@ -93,10 +94,10 @@ impl Check {
                     files, bytes, logs, ..
                 } = outcome;
                 let mut text = format!("{files} files, {bytes} bytes, {logs} logs");
-                let mut layouts = opened.shards.iter().map(StoredShard::layout);
+                let mut layouts = opened.shards.iter().map(Shard::layout);
                 text.push_str(if !self.deep {
                     "\n"
-                } else if layouts.any(|layout| layout == Layout::Kv) {
+                } else if layouts.any(|layout| layout != "journal") {
                     ", every batch read\n"
                 } else {
                     ", every byte read\n"

@@ -3,9 +3,10 @@
 use clap::Args;
 use coordinator::volume::layout::Place;
 use serde_json::{Value, json};
-use store_adapter::offline::{Layout, OfflineLog, StoredShard};
+use store_adapter::offline::OfflineLog;
 
 use super::holes::Holes;
+use super::shard::Shard;
 use super::{Opened, Part, json, print};
 use crate::output::Failure;
 
@@ -63,7 +64,7 @@ impl Dump {
     }
 }
 
-fn files(shard: &StoredShard) -> Value {
+fn files(shard: &Shard) -> Value {
     let files = shard.files().into_iter().map(|file| {
         json!({
             "path": file.path,
@@ -75,15 +76,11 @@ fn files(shard: &StoredShard) -> Value {
             "damaged": file.damaged,
         })
     });
-    let layout = match shard.layout() {
-        Layout::Journal => "journal",
-        Layout::Kv => "kv",
-    };
     let files = files.collect::<Vec<_>>();
-    json!({ "shard": shard.id().0, "layout": layout, "files": files })
+    json!({ "shard": shard.id().0, "layout": shard.layout(), "files": files })
 }
 
-async fn log(opened: &Opened, shard: &StoredShard, found: &OfflineLog) -> Value {
+async fn log(opened: &Opened, shard: &Shard, found: &OfflineLog) -> Value {
     let segments = shard.segments(found.id).into_iter();
     let segments = segments.map(|(path, base, last, bytes, max_timestamp)| {
         json!({

@@ -5,8 +5,10 @@ use std::collections::{BTreeMap, VecDeque};
 use store_adapter::batch::BatchHeader;
 use store_adapter::control::EndTxnMarker;
 use store_adapter::ids::ProducerId;
-use store_adapter::offline::{OfflineLog, StoredShard};
+use store_adapter::offline::OfflineLog;
 use store_adapter::store::StoredBatch;
+
+use super::shard::Shard;
 
 /// What became of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,7 +38,7 @@ impl Fate {
 /// Looks ahead in a log as far as the transactions of the batches that are asked for go. Memory:
 /// the markers in between.
 pub(super) struct Fates<'a> {
-    shard: &'a StoredShard,
+    shard: &'a Shard,
     log: &'a OfflineLog,
     /// Behind what was looked at.
     next: i64,
@@ -48,7 +50,7 @@ pub(super) struct Fates<'a> {
 
 impl<'a> Fates<'a> {
     /// Of batches from `from` on, which are asked for in their order.
-    pub(super) fn new(shard: &'a StoredShard, log: &'a OfflineLog, from: i64) -> Self {
+    pub(super) fn new(shard: &'a Shard, log: &'a OfflineLog, from: i64) -> Self {
         Self {
             shard,
             log,

@@ -1,8 +1,9 @@
 //! What can't be read of the logs that were asked for.
 
-use store_adapter::offline::{OfflineLog, StoredShard};
+use store_adapter::offline::OfflineLog;
 use store_adapter::store::StoredBatch;
 
+use super::shard::Shard;
 use super::{Opened, named};
 use crate::output::Failure;
 
@@ -21,7 +22,7 @@ impl Holes {
     /// those behind it. None when nothing more is there.
     pub(super) async fn batches(
         &mut self,
-        (shard, log): (&StoredShard, &OfflineLog),
+        (shard, log): (&Shard, &OfflineLog),
         next: i64,
         end: i64,
     ) -> Vec<StoredBatch> {

@@ -8,6 +8,7 @@ mod fates;
 mod holes;
 mod json;
 mod scratch;
+mod shard;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -30,6 +31,7 @@ use check::Check;
 use dump::Dump;
 use export::Export;
 use scratch::Scratch;
+use shard::Shard;
 
 /// How long a registration that says nothing is watched: twice the period of heartbeats.
 const WATCH: Duration = Duration::from_secs(2);
@@ -48,6 +50,9 @@ pub(crate) struct Store {
         default_value = "data"
     )]
     data_dir: PathBuf,
+    /// URL of the store, if it is on a server: postgres://... or s3://...
+    #[arg(id = "store-url", long = "store", value_name = "URL", global = true)]
+    url: Option<String>,
     /// Read the store even if its broker is running. Results may be inconsistent, and files may be
     /// deleted during the read. Not supported with layout=kv
     #[arg(long, global = true)]
@@ -129,12 +134,17 @@ impl Store {
         let volume: Arc<dyn Volume> = Arc::new(volume.map_err(|error| failed(&error))?);
         block_on(async {
             let found = layouts(&volume).await.map_err(|error| failed(&error))?;
-            if found.is_empty() {
+            if found.is_empty() && self.url.is_none() {
                 let dir = self.data_dir.display();
-                return Err(Failure::Refused(format!("no store found in {dir}")));
+                return Err(Failure::Refused(format!(
+                    "no store found in {dir}; if its records are on a server, pass --store URL"
+                )));
             }
             refuse_running(&volume, (env, &ProcHost), self.live, &found).await?;
-            let opened = Opened::read(volume, &found, self.live, scratch).await?;
+            let mut opened = Opened::read(volume, &found, self.live, scratch).await?;
+            if let Some(url) = &self.url {
+                opened.shards = Shard::remote(env, &*opened.volume, url).await?;
+            }
             match self.verb {
                 Verb::Check(check) => check.run(env, &opened).await,
                 Verb::Dump(dump) => dump.run(&opened).await,
@@ -147,7 +157,7 @@ impl Store {
 /// A store that was read.
 struct Opened {
     volume: Arc<dyn Volume>,
-    shards: Vec<StoredShard>,
+    shards: Vec<Shard>,
     /// Shards that can't be opened, by path, with the reason.
     refused: Vec<(String, String)>,
     /// Whether it may be written meanwhile.
@@ -166,7 +176,7 @@ impl Opened {
         let (mut shards, mut refused) = (Vec::new(), Vec::new());
         for (id, layout) in found {
             match StoredShard::read(&volume, (*id, *layout), &copies).await {
-                Ok(shard) => shards.push(shard),
+                Ok(shard) => shards.push(Shard::Local(Box::new(shard))),
                 Err(error) => {
                     let path = format!("__store/shard-{}", id.0);
                     refused.push((path, error.to_string()));
@@ -197,7 +207,7 @@ impl Opened {
     }
 
     /// The logs of a topic, in order of partitions.
-    fn topic(&self, name: &str, part: &Part) -> Result<Vec<(&StoredShard, &OfflineLog)>, Failure> {
+    fn topic(&self, name: &str, part: &Part) -> Result<Vec<(&Shard, &OfflineLog)>, Failure> {
         let mut logs = Vec::new();
         for shard in &self.shards {
             let of_topic = shard.logs().into_iter().filter(|log| log.name == name);

@@ -1,0 +1,147 @@
+//! Makes the configured store, and keeps a volume from being used with another kind: its topics
+//! would seem to have lost all their records.
+
+use std::sync::Arc;
+
+use coordinator::service::cluster::{ClusterNode, StartError};
+use store_adapter::journal::{IndexStore, JournalConfig, JournalStore};
+use store_adapter::kv::{KvConfig, KvStore};
+use store_adapter::memory::MemoryStore;
+use store_adapter::runtime::Env;
+use store_adapter::store::{LogStore, StoreError};
+use store_adapter::strict::{StrictConfig, StrictStore};
+use store_adapter::volume::{Volume, VolumeError, VolumePath};
+use tokio::sync::oneshot;
+
+use super::boot::{BootConfig, BootError, StoreKind};
+
+/// An empty file `__store/remote-LABEL` says that a store on a server has the records.
+const MARK: &str = "remote-";
+
+/// The configured store, attached to its cluster.
+pub(super) async fn open(
+    env: &Env,
+    config: &BootConfig,
+    node: &ClusterNode,
+    index: Arc<dyn IndexStore>,
+) -> Result<Arc<dyn LogStore>, BootError> {
+    let (volume, kind) = (node.volume(), &config.store);
+    let is_marked = !kind.is_volatile() && check(env, Arc::clone(&volume), kind).await?;
+    let store = new(env, config, Arc::clone(&volume), index, is_marked).map_err(rejected)?;
+    let store = attach(store, node).await?;
+    if matches!(kind, StoreKind::Remote(_)) && !is_marked {
+        mark(env, volume, kind).await?;
+    }
+    Ok(store)
+}
+
+pub(super) async fn attach(
+    store: Arc<dyn LogStore>,
+    node: &ClusterNode,
+) -> Result<Arc<dyn LogStore>, BootError> {
+    let cluster_id = node.view().cluster_id.clone();
+    store.attach(&cluster_id).await.map_err(rejected)?;
+    Ok(store)
+}
+
+fn new(
+    env: &Env,
+    config: &BootConfig,
+    volume: Arc<dyn Volume>,
+    index: Arc<dyn IndexStore>,
+    must_exist: bool,
+) -> Result<Arc<dyn LogStore>, StoreError> {
+    Ok(match &config.store {
+        StoreKind::Remote(server) => Arc::new(server.store(env.clone(), must_exist)?),
+        StoreKind::Memory => Arc::new(MemoryStore::new()),
+        StoreKind::Strict { uncertain_every } => {
+            let strict = StrictConfig {
+                uncertain_every: *uncertain_every,
+                ..StrictConfig::default()
+            };
+            Arc::new(StrictStore::new(env.clone(), strict))
+        }
+        StoreKind::Kv { root } => {
+            let kv = KvConfig {
+                broker: config.broker_id,
+                flush: config.flush,
+                queue_bytes: config.journal_queue_bytes,
+                space: config.space.clone(),
+                reserve: config.reserve,
+                ..KvConfig::default()
+            };
+            Arc::new(KvStore::new(env.clone(), volume, root.clone(), kv))
+        }
+        StoreKind::Sled => {
+            let journal = JournalConfig {
+                broker: config.broker_id,
+                flush: config.flush,
+                segment_bytes: config.journal_segment_bytes,
+                queue_bytes: config.journal_queue_bytes,
+                counters: Arc::clone(&config.journal_counters),
+                space: config.space.clone(),
+                reserve: config.reserve,
+                ..JournalConfig::default()
+            };
+            Arc::new(JournalStore::new(env.clone(), volume, index, journal))
+        }
+    })
+}
+
+fn rejected(error: StoreError) -> BootError {
+    BootError::Node(StartError::Store(match error {
+        StoreError::Offline(why) | StoreError::Unavailable(why) => why,
+        error => error.to_string(),
+    }))
+}
+
+fn directory() -> VolumePath {
+    VolumePath::root().join("__store")
+}
+
+async fn on_volume<T: Send + 'static>(
+    env: &Env,
+    work: impl Future<Output = Result<T, VolumeError>> + Send + 'static,
+) -> Result<T, BootError> {
+    let (reply, outcome) = oneshot::channel();
+    let task = async move { drop(reply.send(work.await)) };
+    drop(env.runtime.spawn_io("store-mark", Box::pin(task)));
+    let stopped = |_| BootError::Node(StartError::Stopped);
+    (outcome.await.map_err(stopped)?).map_err(|error| BootError::Node(error.into()))
+}
+
+/// Fails if the volume has been used with another kind of store. Returns whether it is marked.
+async fn check(env: &Env, volume: Arc<dyn Volume>, kind: &StoreKind) -> Result<bool, BootError> {
+    let entries = on_volume(env, async move {
+        match volume.list(&directory()).await {
+            Err(error) if error.is_not_found() => Ok(Vec::new()),
+            entries => entries,
+        }
+    });
+    let entries = entries.await?;
+    let marked = entries.iter().find_map(|it| it.name.strip_prefix(MARK));
+    let has_shards = entries.iter().any(|it| it.name.starts_with("shard-"));
+    let used = marked.or((has_shards && matches!(kind, StoreKind::Remote(_))).then_some("sled"));
+    if let Some(used) = used.filter(|used| *used != kind.label()) {
+        return Err(BootError::Node(StartError::Store(format!(
+            "this data directory keeps its records in the {used} store; set --store to that, or \
+             use a new data directory"
+        ))));
+    }
+    Ok(marked.is_some())
+}
+
+/// Records durably that the volume is used with a store on a server.
+async fn mark(env: &Env, volume: Arc<dyn Volume>, kind: &StoreKind) -> Result<(), BootError> {
+    let path = directory().join(&format!("{MARK}{}", kind.label()));
+    on_volume(env, async move {
+        volume.create_dir_all(&directory()).await?;
+        match volume.create_new(&path).await {
+            Ok(_) | Err(VolumeError::AlreadyExists { .. }) => {}
+            Err(error) => return Err(error),
+        }
+        volume.sync_dir(&directory()).await?;
+        volume.sync_dir(&VolumePath::root()).await
+    })
+    .await
+}

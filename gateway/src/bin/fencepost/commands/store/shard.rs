@@ -1,0 +1,177 @@
+//! A shard that was read, from the data directory or from a server.
+
+use std::sync::Arc;
+
+use coordinator::volume::format::{ClusterFile, decode};
+use coordinator::volume::layout::Place;
+use gateway::config::{Config, Origin, Settings, StoreKind};
+use store_adapter::ids::{LogId, ShardId};
+use store_adapter::offline::{Finding, Layout, OfflineFile, OfflineLog, StoredShard};
+use store_adapter::remote::{Head, RemoteStore};
+use store_adapter::runtime::Env;
+use store_adapter::store::{LogStore as _, Piece, StoreError, StoredBatch};
+use store_adapter::volume::Volume;
+
+use super::{failed, named};
+use crate::output::Failure;
+
+const READ_BYTES: usize = 1 << 20;
+
+pub(super) enum Shard {
+    Local(Box<StoredShard>),
+    Remote {
+        store: Arc<RemoteStore>,
+        label: &'static str,
+        id: ShardId,
+        logs: Vec<OfflineLog>,
+    },
+}
+
+fn offline((head, parts): (Head, Vec<Piece>)) -> OfflineLog {
+    let parts = parts.iter().filter(|part| part.last >= head.bounds.start);
+    OfflineLog {
+        bytes: parts.map(|part| part.bytes).sum(),
+        id: head.id,
+        name: head.name,
+        bounds: head.bounds,
+        epoch: head.epoch,
+        last_epoch: head.last_epoch,
+        damaged: None,
+    }
+}
+
+impl Shard {
+    /// The shards of the store at `url`, which must belong to the cluster of `volume`.
+    pub(super) async fn remote(
+        env: &Env,
+        volume: &dyn Volume,
+        url: &str,
+    ) -> Result<Vec<Self>, Failure> {
+        let mut settings = Settings::default();
+        settings.set("store", url, Origin::Flag("--store"));
+        let config = Config::new(&settings).map_err(|error| Failure::Usage(error.to_string()))?;
+        let StoreKind::Remote(server) = config.store else {
+            return Err(Failure::Usage(
+                "--store must be the URL of a server".to_owned(),
+            ));
+        };
+        let cluster = volume.read(&Place::Cluster.path(), 1 << 20).await;
+        let cluster = decode::<ClusterFile>(&cluster.map_err(|error| failed(&error))?);
+        let cluster = cluster.map_err(|error| failed(&error))?.cluster_id;
+        let store = Arc::new(
+            server
+                .store(env.clone(), true)
+                .map_err(|error| failed(&error))?,
+        );
+        let shards = store
+            .inspect(&cluster)
+            .await
+            .map_err(|error| failed(&error))?;
+        let shards = shards.into_iter().map(|(id, logs)| {
+            let mut logs: Vec<_> = logs.into_iter().map(offline).collect();
+            logs.sort_by_key(|log| log.id);
+            let (store, label) = (Arc::clone(&store), server.label());
+            Self::Remote {
+                store,
+                label,
+                id,
+                logs,
+            }
+        });
+        Ok(shards.collect())
+    }
+
+    fn local(&self) -> Option<&StoredShard> {
+        match self {
+            Self::Local(shard) => Some(shard),
+            Self::Remote { .. } => None,
+        }
+    }
+
+    pub(super) fn id(&self) -> ShardId {
+        match self {
+            Self::Local(shard) => shard.id(),
+            Self::Remote { id, .. } => *id,
+        }
+    }
+
+    pub(super) fn layout(&self) -> &'static str {
+        match self {
+            Self::Local(shard) if shard.layout() == Layout::Kv => "kv",
+            Self::Local(_) => "journal",
+            Self::Remote { label, .. } => label,
+        }
+    }
+
+    pub(super) fn logs(&self) -> Vec<&OfflineLog> {
+        match self {
+            Self::Local(shard) => shard.logs(),
+            Self::Remote { logs, .. } => logs.iter().collect(),
+        }
+    }
+
+    pub(super) fn files(&self) -> Vec<&OfflineFile> {
+        self.local().map(StoredShard::files).unwrap_or_default()
+    }
+
+    /// Of its files or, on a server, of its logs.
+    pub(super) fn bytes(&self) -> u64 {
+        match self {
+            Self::Local(shard) => shard.files().iter().map(|file| file.bytes).sum(),
+            Self::Remote { logs, .. } => logs.iter().map(|log| log.bytes).sum(),
+        }
+    }
+
+    pub(super) fn segments(&self, id: LogId) -> Vec<(String, i64, i64, u64, i64)> {
+        self.local()
+            .map(|shard| shard.segments(id))
+            .unwrap_or_default()
+    }
+
+    pub(super) async fn batches(
+        &self,
+        id: LogId,
+        from: i64,
+    ) -> Result<Vec<StoredBatch>, StoreError> {
+        match self {
+            Self::Local(shard) => shard.batches(id, from).await,
+            Self::Remote { store, .. } => store.read(id, from, READ_BYTES, i64::MAX).await,
+        }
+    }
+
+    /// Where reading may resume after an unreadable batch.
+    pub(super) async fn behind(&self, id: LogId, offset: i64) -> Option<i64> {
+        match self {
+            Self::Local(shard) => shard.behind(id, offset).await,
+            Self::Remote { store, .. } => match store.pieces(id, offset, 1).await {
+                Ok(pieces) => Some(pieces.first()?.last + 1),
+                Err(_) => Some(store.parts(id, offset)?.first()?.last + 1),
+            },
+        }
+    }
+
+    /// Of a server's logs, it reads both ends or, if `deep`, every batch.
+    pub(super) async fn check(&self, deep: bool) -> Vec<Finding> {
+        if let Some(shard) = self.local() {
+            return shard.check(deep).await;
+        }
+        let mut findings = Vec::new();
+        for log in self.logs() {
+            let (mut next, end) = (log.bounds.start, log.bounds.end);
+            while next < end {
+                let after = match self.batches(log.id, next).await {
+                    Ok(batches) => batches.last().map(|last| last.last_offset + 1),
+                    Err(error) => {
+                        let (path, what) = (named(log), format!("offset {next}: {error}"));
+                        findings.push(Finding { path, what });
+                        self.behind(log.id, next).await
+                    }
+                };
+                next = after
+                    .unwrap_or(end)
+                    .max(if deep { next + 1 } else { end - 1 });
+            }
+        }
+        findings
+    }
+}

@@ -1,0 +1,111 @@
+//! The `store` URL.
+
+use std::fmt;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use super::{ConfigError, Settings, StoreKind};
+
+const HIDDEN: &str = "***";
+
+/// A password that was taken out of the URL, so that no listing or error can show it.
+#[derive(Clone)]
+#[cfg_attr(
+    not(feature = "postgres"),
+    allow(dead_code, reason = "only that store has one")
+)]
+pub(super) struct Password(String);
+
+impl fmt::Debug for Password {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(HIDDEN)
+    }
+}
+
+/// Where a URL has a password between its user and its host, even one that is not encoded.
+fn password_range(url: &str) -> Option<Range<usize>> {
+    let user = url.find("//").filter(|_| !url.starts_with("sled:"))? + 2;
+    let host = url.rfind('@')?;
+    let (name, _) = url.get(user..host)?.split_once(':')?;
+    (!name.contains('@')).then_some(user + name.len() + 1..host)
+}
+
+/// The URL without secrets, and its password. A placeholder is kept until it is resolved.
+pub(super) fn hide_password(url: &str) -> (String, Option<Password>) {
+    let mut shown = url.to_owned();
+    if url.contains("${") {
+        return (shown, None);
+    }
+    // Such parameters are rejected, but must not appear in the error.
+    let lower = url.to_ascii_lowercase();
+    let secrets = ["password=", "secret=", "key=", "token="].into_iter();
+    let secrets = secrets.filter_map(|name| Some(lower.find(name)? + name.len()));
+    if let Some(at) = secrets.min().filter(|_| !url.starts_with("sled:")) {
+        shown.replace_range(at.., HIDDEN);
+    }
+    let password = password_range(&shown).map(|range| {
+        let password = Password(shown[range.clone()].to_owned());
+        shown.replace_range(range, HIDDEN);
+        password
+    });
+    (shown, password)
+}
+
+#[cfg(feature = "postgres")]
+fn postgres(settings: &Settings, url: &str) -> Result<StoreKind, ConfigError> {
+    let given = settings.store_password.as_ref();
+    let given = given.map(|it| percent_encoding::percent_decode_str(&it.0).decode_utf8_lossy());
+    let password = given.map(String::from).or(std::env::var("PGPASSWORD").ok());
+    let url = url.replacen(&format!(":{HIDDEN}@"), "@", 1);
+    let read = |path: &str| super::read_text(Path::new(path), 1).map_err(|it| it.to_string());
+    let config = store_adapter::postgres::PostgresConfig::parse(&url, password.as_deref(), read);
+    let config = config.map_err(|why| settings.refuse("store", format!("a URL in which {why}")))?;
+    Ok(StoreKind::Remote(store_adapter::server::Server::Postgres(
+        Box::new(config),
+    )))
+}
+
+/// The store and the data directory.
+pub(super) fn parse(settings: &Settings) -> Result<(StoreKind, PathBuf), ConfigError> {
+    let dirs = settings.get("log.dirs").value;
+    if dirs.is_empty() {
+        return Err(settings.refuse("log.dirs", "a directory path"));
+    }
+    let url = settings.get("store").value;
+    #[cfg(feature = "postgres")]
+    if url.starts_with("postgres://") || url.starts_with("postgresql://") {
+        return Ok((postgres(settings, &url)?, dirs.into()));
+    }
+    let stores =
+        r#"one of "sled:", "sled:?layout=kv", "memory:", "strict:", "postgres://USER@HOST/DB""#;
+    let refuse = || settings.refuse("store", stores);
+    let (scheme, rest) = url.split_once(':').ok_or_else(refuse)?;
+    let (path, option) = match rest.split_once('?') {
+        Some((path, option)) => (path, option.split_once('=').ok_or_else(refuse)?),
+        None => (rest, ("", "")),
+    };
+    let named = Path::new(path.strip_prefix("//").unwrap_or(path));
+    let names_another = !path.is_empty() && named != Path::new(&dirs);
+    if scheme == "sled" && names_another && settings.given("log.dirs").is_some() {
+        let allowed = format!("\"sled:\" or \"sled:{dirs}\" to match log.dirs");
+        return Err(settings.refuse("store", allowed));
+    }
+    let data_dir = if path.is_empty() {
+        PathBuf::from(dirs)
+    } else {
+        named.to_owned()
+    };
+    let kind = match (scheme, path, option) {
+        ("sled", _, ("", "") | ("layout", "journal")) => StoreKind::Sled,
+        ("sled", _, ("layout", "kv")) => StoreKind::Kv {
+            root: data_dir.clone(),
+        },
+        ("memory", "", ("", "")) => StoreKind::Memory,
+        ("strict", "", ("", "")) => StoreKind::Strict { uncertain_every: 0 },
+        ("strict", "", ("uncertain", every)) => StoreKind::Strict {
+            uncertain_every: every.parse().map_err(|_| refuse())?,
+        },
+        _ => return Err(refuse()),
+    };
+    Ok((kind, data_dir))
+}

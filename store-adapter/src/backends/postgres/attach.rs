@@ -1,0 +1,106 @@
+//! Checks the server and the schema at startup, and creates the schema if it is new.
+
+use deadpool_postgres::{Object, Transaction};
+use tokio_postgres::IsolationLevel;
+
+use super::PostgresConfig;
+use super::connection::failed;
+use crate::ids::ShardId;
+use crate::remote::{Logs, check_identity, not_found};
+use crate::store::StoreError;
+
+const FORMAT: i32 = 1;
+
+pub(super) async fn attach(
+    client: &mut Object,
+    config: &PostgresConfig,
+    cluster_id: &str,
+    must_exist: bool,
+) -> Result<(), StoreError> {
+    let reject = |why: String| Err(StoreError::Offline(why));
+    let txn = client.transaction().await.map_err(failed)?;
+    let facts = "SELECT current_setting('fsync')::boolean, pg_is_in_recovery()";
+    let facts = txn.query_one(facts, &[]).await.map_err(failed)?;
+    if !facts.get::<_, bool>(0) {
+        return reject("PostgreSQL runs with fsync=off, so it could lose records".to_owned());
+    }
+    if facts.get(1) {
+        return reject("PostgreSQL is a standby; connect to the primary".to_owned());
+    }
+    // Brokers may start at the same time.
+    let (schema, lock) = (&config.schema, "SELECT pg_advisory_xact_lock(hashtext($1))");
+    txn.batch_execute("SET LOCAL lock_timeout = 0")
+        .await
+        .map_err(failed)?;
+    txn.execute(lock, &[schema]).await.map_err(failed)?;
+    let exists = "SELECT EXISTS (SELECT FROM pg_namespace WHERE nspname = $1::text), \
+                  EXISTS (SELECT FROM pg_tables WHERE (schemaname, tablename) = ($1, 'format'))";
+    let exists = txn.query_one(exists, &[schema]).await.map_err(failed)?;
+    if !exists.get::<_, bool>(1) {
+        if must_exist {
+            return Err(not_found(config));
+        }
+        // A schema that an administrator has prepared needs no right to create one.
+        let create = if exists.get(0) {
+            String::new()
+        } else {
+            format!("CREATE SCHEMA \"{schema}\";")
+        };
+        txn.batch_execute(&(create + include_str!("schema.sql")))
+            .await
+            .map_err(failed)?;
+        let insert = "INSERT INTO format VALUES ($1, $2)";
+        txn.execute(insert, &[&FORMAT, &cluster_id])
+            .await
+            .map_err(failed)?;
+    }
+    check_format(&txn, config, cluster_id).await?;
+    txn.commit().await.map_err(failed)
+}
+
+async fn check_format(
+    txn: &Transaction<'_>,
+    config: &PostgresConfig,
+    cluster_id: &str,
+) -> Result<(), StoreError> {
+    let format = txn
+        .query_one("SELECT version, cluster_id FROM format", &[])
+        .await;
+    let format = format.map_err(failed)?;
+    let (version, owner) = (format.try_get(0), format.try_get(1));
+    check_identity(
+        config,
+        (version.map_err(failed)?, FORMAT),
+        (owner.map_err(failed)?, cluster_id),
+    )
+}
+
+/// Reads the logs of every shard as of one moment.
+pub(super) async fn inspect(
+    client: &mut Object,
+    config: &PostgresConfig,
+    cluster_id: &str,
+) -> Result<Vec<(ShardId, Logs)>, StoreError> {
+    let txn = client
+        .build_transaction()
+        .isolation_level(IsolationLevel::RepeatableRead);
+    let txn = txn.read_only(true).start().await.map_err(failed)?;
+    let exists = txn
+        .query_one("SELECT to_regclass('format') IS NOT NULL", &[])
+        .await;
+    if !exists.map_err(failed)?.get::<_, bool>(0) {
+        return Err(not_found(config));
+    }
+    check_format(&txn, config, cluster_id).await?;
+    let mut shards = Vec::new();
+    for row in txn
+        .query("SELECT shard FROM shards ORDER BY 1", &[])
+        .await
+        .map_err(failed)?
+    {
+        let shard: i64 = row.get(0);
+        let logs = super::rounds::logs(&txn, shard).await.map_err(failed)?;
+        shards.push((ShardId(shard.try_into().unwrap_or(u32::MAX)), logs));
+    }
+    Ok(shards)
+}

@@ -1,0 +1,154 @@
+//! The PostgreSQL store: an [`Engine`] whose rounds are single statements. `schema.sql` has the
+//! tables, and the view and function with which people read records.
+
+mod attach;
+mod config;
+mod connection;
+mod rounds;
+
+use deadpool_postgres::Object;
+
+pub use self::config::PostgresConfig;
+use self::connection::{Connections, failed};
+use crate::ids::ShardId;
+use crate::remote::{Claim, Engine, Logs, Round, Row, Span};
+use crate::store::{Piece, StoreError, StoreFuture};
+
+/// Rows that one statement of a sweep deletes, and logs that one sweep visits.
+const SWEEP_ROWS: u64 = 500;
+const SWEEP_LOGS: i64 = 20;
+
+/// Keeps logs in a schema of a PostgreSQL database.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Postgres {
+    config: PostgresConfig,
+    must_exist: bool,
+    /// Separate pools, so that neither readers nor sweeps delay a commit.
+    writes: Connections,
+    reads: Connections,
+    sweeps: Connections,
+}
+
+impl Postgres {
+    /// See [`crate::server::Server::store`].
+    pub fn new(config: PostgresConfig, must_exist: bool) -> Result<Self, StoreError> {
+        Ok(Self {
+            writes: Connections::new(&config, 8)?,
+            reads: Connections::new(&config, 8)?,
+            sweeps: Connections::new(&config, 1)?,
+            config,
+            must_exist,
+        })
+    }
+
+    /// The rows of a span, with `more` columns after those of their pieces.
+    async fn select(&self, more: &str, span: Span) -> Result<Vec<tokio_postgres::Row>, StoreError> {
+        // The length of a value is known without reading it.
+        let sql = format!(
+            "SELECT first_offset, last_offset, size, max_timestamp{more} FROM ( \
+                 SELECT *, octet_length(bytes)::bigint AS size, \
+                     sum(octet_length(bytes)) OVER (ORDER BY last_offset) AS total \
+                 FROM batches WHERE shard = $1 AND log = $2 AND last_offset BETWEEN $3 AND $4 \
+             ) span WHERE total <= $5 OR (total = size AND NOT $6) ORDER BY last_offset"
+        );
+        let (shard, (from, to)) = (i64::from(span.shard.0), span.keys.into_inner());
+        let (log, within) = (span.log, span.within);
+        let bytes = i64::try_from(span.max_bytes).unwrap_or(i64::MAX);
+        let query = async move |client: &mut Object| {
+            let statement = client.prepare_cached(&sql).await.map_err(failed)?;
+            let rows = client
+                .query(&statement, &[&shard, &log, &from, &to, &bytes, &within])
+                .await;
+            rows.map_err(failed)
+        };
+        self.reads.with(query).await
+    }
+}
+
+/// The first four columns of a row.
+fn piece(row: &tokio_postgres::Row) -> Piece {
+    Piece {
+        base: row.get(0),
+        last: row.get(1),
+        bytes: row.get::<_, i64>(2).unsigned_abs(),
+        max_timestamp: row.get(3),
+    }
+}
+
+async fn sweep(client: &Object, shard: i64) -> Result<bool, tokio_postgres::Error> {
+    let due = "SELECT log, CASE WHEN deleted THEN end_offset ELSE start_offset END, deleted \
+               FROM logs WHERE shard = $1 AND (deleted OR swept_offset < start_offset) LIMIT $2";
+    let due = client
+        .query(&client.prepare_cached(due).await?, &[&shard, &SWEEP_LOGS])
+        .await?;
+    for row in &due {
+        let (log, below): (i64, i64) = (row.get(0), row.get(1));
+        let garbage = "shard = $1 AND log = $2 AND last_offset < $3";
+        let rows = format!(
+            "DELETE FROM batches WHERE shard = $1 AND log = $2 AND last_offset = ANY (ARRAY( \
+             SELECT last_offset FROM batches WHERE {garbage} ORDER BY 1 LIMIT {SWEEP_ROWS}))"
+        );
+        let done = if row.get(2) {
+            "DELETE FROM logs WHERE shard = $1 AND log = $2 AND end_offset = $3"
+        } else {
+            "UPDATE logs SET swept_offset = $3 WHERE shard = $1 AND log = $2"
+        };
+        let parts = format!("DELETE FROM parts WHERE {garbage}");
+        // Each is a transaction of its own, which cannot deadlock with a round.
+        for sql in [&*rows, &parts, done] {
+            let statement = client.prepare_cached(sql).await?;
+            let count = client.execute(&statement, &[&shard, &log, &below]).await?;
+            if sql == rows && count == SWEEP_ROWS {
+                break;
+            }
+        }
+    }
+    Ok(!due.is_empty())
+}
+
+impl Engine for Postgres {
+    fn attach<'a>(&'a self, cluster_id: &'a str) -> StoreFuture<'a, ()> {
+        let (config, cluster_id) = (self.config.clone(), cluster_id.to_owned());
+        let must_exist = self.must_exist;
+        let work =
+            async move |it: &mut Object| attach::attach(it, &config, &cluster_id, must_exist).await;
+        Box::pin(self.writes.with(work))
+    }
+
+    fn inspect<'a>(&'a self, cluster_id: &'a str) -> StoreFuture<'a, Vec<(ShardId, Logs)>> {
+        let (config, cluster_id) = (self.config.clone(), cluster_id.to_owned());
+        let work = async move |it: &mut Object| attach::inspect(it, &config, &cluster_id).await;
+        Box::pin(self.reads.with(work))
+    }
+
+    fn claim(&self, claim: Claim) -> StoreFuture<'_, (i64, Logs)> {
+        Box::pin(
+            self.writes
+                .with(async move |it: &mut Object| rounds::claim(it, claim).await),
+        )
+    }
+
+    fn commit<'a>(&'a self, round: &'a Round) -> StoreFuture<'a, ()> {
+        Box::pin(
+            self.writes
+                .with(async move |it: &mut Object| rounds::commit(it, round).await),
+        )
+    }
+
+    fn locate(&self, span: Span) -> StoreFuture<'_, Vec<Piece>> {
+        let rows = self.select("", span);
+        Box::pin(async move { Ok(rows.await?.iter().map(piece).collect()) })
+    }
+
+    fn fetch(&self, span: Span) -> StoreFuture<'_, Vec<Row>> {
+        let rows = self.select(", append_ms, bytes", span);
+        let row = |it| Row::new(piece(&it), it.get(4), it.get::<_, Vec<u8>>(5).into());
+        Box::pin(async move { Ok(rows.await?.into_iter().map(row).collect()) })
+    }
+
+    fn sweep(&self, shard: ShardId) -> StoreFuture<'_, bool> {
+        let work = async move |it: &mut Object| sweep(it, shard.0.into()).await.map_err(failed);
+        Box::pin(self.sweeps.with(work))
+    }
+}

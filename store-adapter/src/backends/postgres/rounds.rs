@@ -1,0 +1,228 @@
+//! Claims and rounds. Both lock the shard's row, which puts them in one order.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use deadpool_postgres::{Object, Transaction};
+use tokio_postgres::Error;
+use tokio_postgres::error::SqlState;
+use tokio_postgres::types::ToSql;
+use uuid::Uuid;
+
+use super::connection::{failed, failed_commit};
+use super::piece;
+use crate::ids::{LeaderEpoch, LogId};
+use crate::record::batch::BatchHeader;
+use crate::record::control::EndTxnMarker;
+use crate::remote::{Change, Claim, Head, Logs, Round, Row};
+use crate::store::{Bounds, Piece, StoreError};
+
+/// The shard, and the two numbers of the owner.
+fn numbers(claim: Claim) -> [i64; 3] {
+    let instance = i64::try_from(claim.owner.instance).unwrap_or(i64::MAX);
+    [
+        claim.shard.0.into(),
+        claim.owner.assignment.into(),
+        instance,
+    ]
+}
+
+fn is_blocked<T>(outcome: &Result<T, Error>) -> bool {
+    let code = outcome.as_ref().err().and_then(Error::code);
+    code == Some(&SqlState::LOCK_NOT_AVAILABLE)
+}
+
+/// Ends the session that holds the shard's row, unless the shard has a higher owner. A broker that
+/// is paused in the middle of a request keeps that lock despite every timeout of the server.
+async fn unblock(client: &Object, claim: Claim) -> Result<(), StoreError> {
+    let sql = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity, shards \
+               WHERE shard = $1 AND (owner_assignment, owner_instance) <= ($2, $3) \
+               AND backend_xid = shards.xmax AND pid <> pg_backend_pid()";
+    let [shard, assignment, instance] = numbers(claim);
+    let ended = client.execute(sql, &[&shard, &assignment, &instance]).await;
+    if ended.map_err(failed)? > 0 {
+        tracing::warn!(
+            shard,
+            "terminated a PostgreSQL session that blocked the shard"
+        );
+    }
+    Ok(())
+}
+
+pub(super) async fn claim(client: &mut Object, claim: Claim) -> Result<(i64, Logs), StoreError> {
+    let mut claimed = try_claim(client, claim).await;
+    if is_blocked(&claimed) {
+        unblock(client, claim).await?;
+        claimed = try_claim(client, claim).await;
+    }
+    claimed.map_err(failed)?.ok_or(StoreError::Fenced)
+}
+
+async fn try_claim(client: &mut Object, claim: Claim) -> Result<Option<(i64, Logs)>, Error> {
+    let [shard, assignment, instance] = numbers(claim);
+    // The row is created on its own: `unblock` could not see one that is not committed.
+    let create = "INSERT INTO shards SELECT $1, 0, 0, $2, 0 \
+                  WHERE NOT EXISTS (SELECT FROM shards WHERE shard = $1) ON CONFLICT DO NOTHING";
+    client.execute(create, &[&shard, &Uuid::nil()]).await?;
+    let txn = client.transaction().await?;
+    let take = "UPDATE shards SET owner_assignment = $2, owner_instance = $3, token = $4 \
+                WHERE shard = $1 AND (owner_assignment, owner_instance) <= ($2, $3) \
+                RETURNING round";
+    let Some(taken) = txn
+        .query_opt(take, &[&shard, &assignment, &instance, &claim.token])
+        .await?
+    else {
+        return Ok(None);
+    };
+    let claimed = (taken.get(0), logs(&txn, shard).await?);
+    txn.commit().await.map(|()| Some(claimed))
+}
+
+pub(super) async fn logs(txn: &Transaction<'_>, shard: i64) -> Result<Logs, Error> {
+    let mut parts: BTreeMap<i64, Vec<Piece>> = BTreeMap::new();
+    let sql = "SELECT first_offset, last_offset, size, max_timestamp, log FROM parts \
+               WHERE shard = $1 ORDER BY log, first_offset";
+    for row in txn.query(sql, &[&shard]).await? {
+        parts.entry(row.get(4)).or_default().push(piece(&row));
+    }
+    let sql = "SELECT log, topic_id, partition, topic, epoch, last_epoch, start_offset, end_offset \
+               FROM logs WHERE shard = $1 AND NOT deleted";
+    let logs = txn.query(sql, &[&shard]).await?.into_iter().map(|row| {
+        let small = |column| {
+            row.get::<_, Option<i64>>(column)
+                .and_then(|it| it.try_into().ok())
+        };
+        let id = LogId {
+            topic: row.get(1),
+            partition: small(2).unwrap_or(u32::MAX),
+        };
+        let head = Head {
+            epoch: small(4).map(LeaderEpoch),
+            last_epoch: small(5).map(LeaderEpoch),
+            bounds: Bounds {
+                start: row.get(6),
+                end: row.get(7),
+            },
+            ..Head::new(row.get(0), id, row.get(3))
+        };
+        let parts = parts.remove(&head.number).unwrap_or_default();
+        (head, parts)
+    });
+    Ok(logs.collect())
+}
+
+/// The producer of a batch, and what it is to the view `outcomes`.
+fn describe(row: &Row) -> (i64, &'static str) {
+    let Ok(header) = BatchHeader::read(&row.bytes) else {
+        return (-1, "other");
+    };
+    let kind = match EndTxnMarker::read(&row.bytes) {
+        Some(marker) if marker.commit => "commit",
+        Some(_) => "abort",
+        None if header.is_control() || header.records_count == 0 => "other",
+        None if header.is_transactional() => "transactional",
+        None => "plain",
+    };
+    (header.producer_id.0, kind)
+}
+
+type Parameter<'a> = Box<dyn ToSql + Send + Sync + 'a>;
+
+fn column<'a, T, V>(all: &[T], value: impl Fn(&T) -> V) -> Parameter<'a>
+where
+    V: ToSql + Send + Sync + 'a,
+{
+    Box::new(all.iter().map(value).collect::<Vec<V>>())
+}
+
+/// The items of all changes, each with the number of its log.
+fn each<'a, T>(round: &'a Round, items: fn(&Change) -> &Vec<T>) -> Vec<(i64, &'a T)> {
+    let of = |change: &'a Change| items(change).iter().map(|it| (change.head.number, it));
+    round.changes.iter().flat_map(of).collect()
+}
+
+/// The parameters of `round.sql`.
+fn parameters(round: &Round) -> Vec<Parameter<'_>> {
+    let heads: Vec<&Head> = round.changes.iter().map(|it| &it.head).collect();
+    let (parts, rows) = (each(round, |it| &it.parts), each(round, |it| &it.rows));
+    let kinds: Vec<_> = rows.iter().map(|it| describe(it.1)).collect();
+    let epoch = |epoch: Option<LeaderEpoch>| epoch.map(|it| i64::from(it.0));
+    let mut all: Vec<Parameter<'_>> = vec![
+        Box::new(i64::from(round.claim.shard.0)),
+        Box::new(round.claim.token),
+        Box::new(round.number),
+        column(&heads, |it| it.number),
+        column(&heads, |it| it.id.topic),
+        column(&heads, |it| i64::from(it.id.partition)),
+        column(&heads, |it| it.name.as_str()),
+        column(&heads, |it| epoch(it.epoch)),
+        column(&heads, |it| epoch(it.last_epoch)),
+        column(&heads, |it| it.bounds.start),
+        column(&heads, |it| it.bounds.end),
+        column(&heads, |it| it.is_deleted),
+        column(&parts, |it| it.0),
+        column(&parts, |it| it.1.base),
+        column(&parts, |it| it.1.last),
+        column(&parts, |it| it.1.bytes.cast_signed()),
+        column(&parts, |it| it.1.max_timestamp),
+        column(&rows, |it| it.0),
+        column(&rows, |it| it.1.piece.base),
+        column(&rows, |it| it.1.piece.last),
+        column(&rows, |it| it.1.piece.max_timestamp),
+        column(&rows, |it| it.1.append_ms),
+        column(&kinds, |it| it.0),
+        column(&kinds, |it| it.1),
+        column(&rows, |it| &it.1.bytes[..]),
+    ];
+    if let Some(keys) = round.changes.iter().find_map(|it| it.cleared.as_ref()) {
+        all.extend([
+            Box::new(*keys.start()) as Parameter<'_>,
+            Box::new(*keys.end()),
+        ]);
+    }
+    all
+}
+
+pub(super) async fn commit(client: &Object, round: &Round) -> Result<(), StoreError> {
+    const END: &str = "SELECT shard FROM fence";
+    static PLAIN: LazyLock<String> = LazyLock::new(|| [include_str!("round.sql"), END].concat());
+    static CLEARING: LazyLock<String> =
+        LazyLock::new(|| [include_str!("round.sql"), include_str!("clear.sql"), END].concat());
+    let clears = round.changes.iter().any(|it| it.cleared.is_some());
+    let statement = client.prepare_cached(if clears { &CLEARING } else { &PLAIN });
+    let statement = statement.await.map_err(failed)?;
+    let owned = parameters(round);
+    let values: Vec<_> = owned
+        .iter()
+        .map(|it| &**it as &(dyn ToSql + Sync))
+        .collect();
+    // `execute` waits for the end of the response, which follows the commit.
+    let mut applied = client.execute(&statement, &values).await;
+    if is_blocked(&applied) {
+        unblock(client, round.claim).await?;
+        applied = client.execute(&statement, &values).await;
+    }
+    if applied.map_err(failed_commit)? == 1 {
+        return Ok(());
+    }
+    // An update waits for synchronous replication. A select could see an unreplicated commit.
+    let inspect = "UPDATE shards SET round = round WHERE shard = $1 \
+                   RETURNING token, round, (owner_assignment, owner_instance) >= ($2, $3)";
+    let [shard, assignment, instance] = numbers(round.claim);
+    let stored = client
+        .query(inspect, &[&shard, &assignment, &instance])
+        .await;
+    let stored = stored.map_err(failed)?;
+    let stored = stored
+        .first()
+        .map(|it| (it.get::<_, Uuid>(0), it.get::<_, i64>(1), it.get(2)));
+    match stored {
+        Some((token, number, _)) if (token, number) == (round.claim.token, round.number) => Ok(()),
+        Some((token, _, true)) if token != round.claim.token => Err(StoreError::Fenced),
+        _ => Err(StoreError::Corrupt {
+            path: format!("shard {shard}"),
+            why: "PostgreSQL has lost acknowledged writes, for example in a failover or a restore"
+                .to_owned(),
+        }),
+    }
+}

@@ -1,0 +1,154 @@
+//! Calls to the engine: on the async workers, with a time limit, and counted.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{Semaphore, oneshot};
+
+use super::log::{Cache, Log};
+use super::{Claim, Engine, Logs, Round, Row, Span};
+use crate::ids::{LogId, ShardId};
+use crate::runtime::Env;
+use crate::store::registry::Registry;
+use crate::store::{Piece, Requests, StoreError};
+
+const CALL_MAX: Duration = Duration::from_secs(20);
+/// Reads that wait for the engine at a time.
+const READS_MAX: usize = 16;
+
+pub(super) fn no_response() -> StoreError {
+    StoreError::Unavailable("the store's server does not respond".to_owned())
+}
+
+fn bytes<'a>(rows: impl IntoIterator<Item = &'a Row>) -> u64 {
+    rows.into_iter().map(|row| row.piece.bytes).sum()
+}
+
+/// What the store and its tasks share.
+#[derive(Debug)]
+pub(super) struct Core {
+    pub(super) env: Env,
+    pub(super) engine: Arc<dyn Engine>,
+    pub(super) logs: Registry<Log>,
+    pub(super) cache: Cache,
+    pub(super) calls: Requests,
+    reads: Semaphore,
+}
+
+impl Core {
+    pub(super) fn new(env: Env, engine: Arc<dyn Engine>) -> Self {
+        Self {
+            env,
+            engine,
+            logs: Registry::default(),
+            cache: Cache::default(),
+            calls: Requests::default(),
+            reads: Semaphore::new(READS_MAX),
+        }
+    }
+
+    pub(super) fn log(&self, id: LogId) -> Result<Arc<Log>, StoreError> {
+        let log = self.logs.get(id).ok_or(StoreError::NotFound)?;
+        log.shard.check_open().map(|()| log)
+    }
+
+    /// May be awaited on any thread. A call that takes too long is `Uncertain`.
+    async fn attempt<T: Send + 'static, F>(
+        &self,
+        (name, bytes): (&'static str, impl FnOnce(&T) -> u64),
+        call: impl FnOnce(Arc<dyn Engine>) -> F,
+    ) -> Result<T, StoreError>
+    where
+        F: Future<Output = Result<T, StoreError>> + Send + 'static,
+    {
+        let (clock, call) = (&self.env.clock, call(Arc::clone(&self.engine)));
+        let (began, late) = (clock.monotonic(), clock.sleep(CALL_MAX));
+        let (reply, outcome) = oneshot::channel();
+        let task = async move {
+            tokio::select! {
+                biased;
+                outcome = call => drop(reply.send(outcome)),
+                () = late => {}
+            }
+        };
+        drop(self.env.runtime.spawn("store-call", Box::pin(task)));
+        let outcome = outcome
+            .await
+            .unwrap_or(Err(StoreError::Uncertain { fenced: false }));
+        let time = clock.monotonic().saturating_sub(began);
+        self.calls
+            .count(name, time, outcome.as_ref().ok().map(bytes));
+        outcome
+    }
+
+    /// The same for a call that may simply be made again.
+    async fn ask<T: Send + 'static, F>(
+        &self,
+        counted: (&'static str, impl FnOnce(&T) -> u64),
+        call: impl FnOnce(Arc<dyn Engine>) -> F,
+    ) -> Result<T, StoreError>
+    where
+        F: Future<Output = Result<T, StoreError>> + Send + 'static,
+    {
+        match self.attempt(counted, call).await {
+            Err(StoreError::Uncertain { .. }) => Err(no_response()),
+            outcome => outcome,
+        }
+    }
+
+    pub(super) async fn attach(&self, id: String) -> Result<(), StoreError> {
+        self.ask(
+            ("attach", |(): &_| 0),
+            |it| async move { it.attach(&id).await },
+        )
+        .await
+    }
+
+    /// It has no time limit, because it loads every shard.
+    pub(super) async fn inspect(&self, id: String) -> Result<Vec<(ShardId, Logs)>, StoreError> {
+        let (engine, (reply, outcome)) = (Arc::clone(&self.engine), oneshot::channel());
+        let task = async move { drop(reply.send(engine.inspect(&id).await)) };
+        drop(self.env.runtime.spawn("store-call", Box::pin(task)));
+        outcome.await.map_err(|_| no_response())?
+    }
+
+    pub(super) async fn claim(&self, claim: Claim) -> Result<(i64, Logs), StoreError> {
+        self.ask(
+            ("claim", |_: &_| 0),
+            |it| async move { it.claim(claim).await },
+        )
+        .await
+    }
+
+    pub(super) async fn commit(&self, round: Arc<Round>) -> Result<(), StoreError> {
+        let size = bytes(round.changes.iter().flat_map(|it| &it.rows));
+        self.attempt(("commit", |(): &_| size), |it| async move {
+            it.commit(&round).await
+        })
+        .await
+    }
+
+    pub(super) async fn sweep(&self, shard: ShardId) -> Result<bool, StoreError> {
+        self.ask(
+            ("sweep", |_: &_| 0),
+            |it| async move { it.sweep(shard).await },
+        )
+        .await
+    }
+
+    pub(super) async fn locate(&self, span: Span) -> Result<Vec<Piece>, StoreError> {
+        let _place = self.reads.acquire().await;
+        self.ask(
+            ("locate", |_: &_| 0),
+            |it| async move { it.locate(span).await },
+        )
+        .await
+    }
+
+    pub(super) async fn fetch(&self, span: Span) -> Result<Vec<Row>, StoreError> {
+        let _place = self.reads.acquire().await;
+        let counted = ("fetch", |rows: &Vec<Row>| bytes(rows));
+        self.ask(counted, |it| async move { it.fetch(span).await })
+            .await
+    }
+}

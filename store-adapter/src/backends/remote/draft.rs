@@ -1,0 +1,258 @@
+//! Plans a round: checks each command against the logs as the commands before it leave them.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use uuid::Uuid;
+
+use super::log::Log;
+use super::{Change, Claim, Head, MAX_APPEND, Round, Row};
+use crate::ids::{LeaderEpoch, LogId};
+use crate::record::batch::BatchHeader;
+use crate::store::registry::{Registered as _, Registry};
+use crate::store::{Bounds, Op, Piece, StoreError};
+
+/// A part takes rows until it has this many bytes, or spans this many offsets. A lookup by time
+/// scans a part, and compaction loads a whole one.
+pub(super) const PART_BYTES: u64 = 4 << 20;
+const PART_OFFSETS: i64 = 8192;
+/// What a command counts as besides its batches.
+const COMMAND_BYTES: usize = 256;
+/// A round takes commands until it has this many bytes, and so fewer than [`LOGS_PER_ROUND`].
+pub(super) const ROUND_BYTES: usize = 8 << 20;
+/// Logs are numbered by the round that creates them.
+const LOGS_PER_ROUND: i64 = 1 << 16;
+
+/// What compaction made of consecutive rows.
+#[derive(Debug)]
+pub(super) struct Replace {
+    pub(super) id: LogId,
+    pub(super) number: i64,
+    pub(super) epoch: LeaderEpoch,
+    /// The first offset that was read, and the last.
+    pub(super) read: (i64, i64),
+    /// All that are left.
+    pub(super) rows: Vec<Row>,
+    pub(super) bytes_before: u64,
+    pub(super) bytes_after: u64,
+}
+
+#[derive(Debug)]
+pub(super) enum Command {
+    Group(Vec<Op>),
+    Create(LogId, String),
+    Acquire(LogId, LeaderEpoch),
+    Delete(Uuid),
+    Replace(Box<Replace>),
+}
+
+impl Command {
+    pub(super) fn bytes(&self) -> usize {
+        let len = |op: &Op| match op {
+            Op::Append(append) => append.batch.total_len(),
+            Op::Trim { .. } => 0,
+        };
+        COMMAND_BYTES
+            + if let Self::Group(ops) = self {
+                ops.iter().map(len).sum()
+            } else {
+                0
+            }
+    }
+
+    /// Whether it needs a round to itself.
+    pub(super) fn is_alone(&self) -> bool {
+        matches!(self, Self::Delete(_) | Self::Replace(_))
+    }
+}
+
+/// The row of a batch whose piece begins at `base`.
+pub(super) fn row(base: i64, header: &BatchHeader, append_ms: i64, bytes: Bytes) -> Row {
+    let piece = Piece {
+        base,
+        last: header.last_offset(),
+        bytes: bytes.len() as u64,
+        max_timestamp: Some(header.max_timestamp)
+            .filter(|it| *it >= 0)
+            .unwrap_or(append_ms),
+    };
+    Row::new(piece, append_ms, bytes)
+}
+
+fn join(part: Piece, next: Piece) -> Piece {
+    Piece {
+        base: part.base,
+        last: next.last,
+        bytes: part.bytes + next.bytes,
+        max_timestamp: part.max_timestamp.max(next.max_timestamp),
+    }
+}
+
+impl Change {
+    fn of(head: Head) -> Self {
+        Self {
+            head,
+            cleared: None,
+            rows: Vec::new(),
+            parts: Vec::new(),
+        }
+    }
+
+    /// `committed` gives the last part of the log before this round.
+    fn append(&mut self, row: Row, committed: impl FnOnce() -> Option<Piece>) {
+        let has_room = |it: &Piece| {
+            let is_small = it.bytes < PART_BYTES && it.last - it.base < PART_OFFSETS;
+            is_small && it.last >= self.head.bounds.start
+        };
+        let open = match self.parts.last() {
+            Some(_) => self.parts.pop_if(|it| has_room(it)),
+            None => committed().filter(has_room),
+        };
+        self.parts
+            .push(open.map_or(row.piece, |open| join(open, row.piece)));
+        self.rows.push(row);
+    }
+}
+
+pub(super) struct Draft<'a> {
+    logs: &'a Registry<Log>,
+    claim: Claim,
+    number: i64,
+    changes: BTreeMap<LogId, Change>,
+    /// An acquisition tests the claim even if it changes nothing.
+    is_test: bool,
+}
+
+impl<'a> Draft<'a> {
+    pub(super) fn new(logs: &'a Registry<Log>, claim: Claim, number: i64) -> Self {
+        Self {
+            logs,
+            claim,
+            number,
+            changes: BTreeMap::new(),
+            is_test: false,
+        }
+    }
+
+    /// `None` if nothing needs to be sent.
+    pub(super) fn finish(self) -> Option<Round> {
+        (self.is_test || !self.changes.is_empty()).then(|| Round {
+            claim: self.claim,
+            number: self.number,
+            changes: self.changes.into_values().collect(),
+        })
+    }
+
+    fn head(&self, id: LogId) -> Result<Head, StoreError> {
+        let staged = self.changes.get(&id).map(|it| it.head.clone());
+        let own = || self.logs.get(id).filter(|it| it.shard.claim == self.claim);
+        staged
+            .or_else(|| Some(own()?.head()))
+            .ok_or(StoreError::NotFound)
+    }
+
+    fn change(&mut self, head: Head) -> &mut Change {
+        self.changes
+            .entry(head.id)
+            .or_insert_with(|| Change::of(head))
+    }
+
+    /// Adds a command, or nothing of it.
+    pub(super) fn add(&mut self, command: Command) -> Result<(), StoreError> {
+        match command {
+            Command::Group(ops) => return self.group(&ops),
+            Command::Replace(replace) => return self.replace(*replace),
+            Command::Create(id, name) => {
+                let index = i64::try_from(self.changes.len()).unwrap_or(i64::MAX);
+                if index >= LOGS_PER_ROUND {
+                    return Err(StoreError::Unavailable("the round is full".to_owned()));
+                }
+                if self.head(id).is_err() {
+                    self.change(Head::new(self.number * LOGS_PER_ROUND + index, id, name));
+                }
+            }
+            Command::Acquire(id, epoch) => {
+                let head = self.head(id)?;
+                if head.epoch > Some(epoch) {
+                    return Err(StoreError::Fenced);
+                }
+                self.is_test = true;
+                if head.epoch != Some(epoch) {
+                    self.change(head).head.epoch = Some(epoch);
+                }
+            }
+            Command::Delete(topic) => {
+                for log in self.logs.all().iter().filter(|it| it.id().topic == topic) {
+                    if let Ok(head) = self.head(log.id()) {
+                        self.change(head).head.is_deleted = true;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn group(&mut self, ops: &[Op]) -> Result<(), StoreError> {
+        let mut tried: BTreeMap<LogId, Bounds> = BTreeMap::new();
+        for op in ops {
+            let head = self.head(op.log())?;
+            op.apply(
+                head.epoch,
+                tried.entry(head.id).or_insert(head.bounds),
+                MAX_APPEND,
+            )?;
+        }
+        for op in ops {
+            let logs = self.logs;
+            let change = self.change(self.head(op.log())?);
+            if let Op::Append(it) = op {
+                let new = row(
+                    it.expect_end,
+                    it.batch.header(),
+                    it.append_ms,
+                    it.batch.to_bytes(),
+                );
+                let last = || {
+                    logs.get(it.log)?
+                        .parts(it.expect_end - 1, |_, _| false)
+                        .pop()
+                };
+                change.append(new, last);
+                change.head.last_epoch = Some(it.epoch);
+            }
+            op.apply(change.head.epoch, &mut change.head.bounds, MAX_APPEND)?;
+        }
+        Ok(())
+    }
+
+    /// The parts that were read become one.
+    fn replace(&mut self, replace: Replace) -> Result<(), StoreError> {
+        let log = self
+            .logs
+            .get(replace.id)
+            .filter(|it| it.number == replace.number);
+        let (log, (from, last)) = (log.ok_or(StoreError::NotFound)?, replace.read);
+        let head = self.head(replace.id)?;
+        if head.epoch != Some(replace.epoch) {
+            return Err(StoreError::Fenced);
+        }
+        log.bounds_for(from)?;
+        let parts = log.parts(from, |_, next| next.base <= last);
+        let mut part = parts
+            .iter()
+            .copied()
+            .reduce(join)
+            .ok_or(StoreError::NotFound)?;
+        part.bytes = part.bytes.saturating_sub(replace.bytes_before) + replace.bytes_after;
+        let times = replace.rows.iter().map(|it| it.piece.max_timestamp);
+        part.max_timestamp = times.fold(part.max_timestamp, i64::max);
+        let change = Change {
+            head,
+            cleared: Some(from..=last),
+            rows: replace.rows,
+            parts: vec![part],
+        };
+        self.changes.insert(replace.id, change);
+        Ok(())
+    }
+}

@@ -1,0 +1,27 @@
+//! Whether the store on a server is the one that belongs to a data directory.
+
+use std::fmt::Display;
+
+use crate::store::StoreError;
+
+pub(crate) fn not_found(store: &dyn Display) -> StoreError {
+    StoreError::Offline(format!(
+        "{store} holds no store, but this data directory has been used with one; check the URL"
+    ))
+}
+
+/// Each pair is what the store has, and what it must have.
+pub(crate) fn check_identity(
+    store: &dyn Display,
+    (format, known): (i32, i32),
+    (owner, cluster_id): (&str, &str),
+) -> Result<(), StoreError> {
+    let why = if format != known {
+        format!("has format {format}, but this version reads only {known}; upgrade Fencepost")
+    } else if owner != cluster_id {
+        format!("belongs to cluster {owner}, but this data directory to cluster {cluster_id}")
+    } else {
+        return Ok(());
+    };
+    Err(StoreError::Offline(format!("{store} {why}")))
+}

@@ -1,0 +1,314 @@
+//! A store on a server. An [`Engine`] keeps rows, and [`RemoteStore`] does the rest: ordering,
+//! validation, group commit, retries, caching and compaction. `examples/engine.rs` shows how to
+//! write an engine and test it.
+//!
+//! Each open shard has a writer with one numbered round in flight (`writer`), which is planned by
+//! pure code (`draft`). Memory holds each log's bounds and parts, and its newest batches (`log`).
+
+mod calls;
+mod draft;
+mod engine;
+#[cfg(any(feature = "postgres", feature = "s3"))]
+mod identity;
+mod log;
+mod read;
+mod shard;
+mod sift;
+mod writer;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use uuid::Uuid;
+
+use self::calls::Core;
+use self::draft::Command;
+pub use self::engine::{Change, Claim, Engine, Head, Logs, Round, Row, Span};
+#[cfg(any(feature = "postgres", feature = "s3"))]
+pub(crate) use self::identity::{check_identity, not_found};
+use self::log::Log;
+use self::shard::Shard;
+use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
+use crate::runtime::Env;
+use crate::store::{
+    AtomicScope, Bounds, Caps, Commit, Durability, LogInfo, LogState, LogStore, Op, Piece,
+    Requests, Rewrite, Rewritten, ShardInfo, Size, StoreError, StoreFuture, StoredBatch, Wanted,
+};
+
+const MAX_APPEND: usize = 16 << 20;
+/// A [`LogStore`] over an [`Engine`].
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct RemoteStore {
+    core: Arc<Core>,
+    shards: Mutex<BTreeMap<ShardId, Arc<Shard>>>,
+    /// Held while a shard is opened or closed.
+    opening: Mutex<BTreeMap<ShardId, Arc<tokio::sync::Mutex<()>>>>,
+    /// Held during a rewrite, so that nothing else changes the rows that it has read.
+    sifting: tokio::sync::Mutex<()>,
+}
+
+impl RemoteStore {
+    /// A store with no shard open.
+    pub fn new(env: Env, engine: impl Engine) -> Self {
+        Self {
+            core: Arc::new(Core::new(env, Arc::new(engine))),
+            shards: Mutex::default(),
+            opening: Mutex::default(),
+            sifting: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// Makes every log readable without a claim, as it is now, and returns them by shard. For tools
+    /// that inspect a store: no shard may be opened afterwards.
+    pub async fn inspect(&self, cluster_id: &str) -> Result<Vec<(ShardId, Logs)>, StoreError> {
+        let shards = self.core.inspect(cluster_id.to_owned()).await?;
+        for (id, logs) in &shards {
+            let claim = Claim {
+                shard: *id,
+                owner: OwnerEpoch::single(0),
+                token: Uuid::nil(),
+            };
+            let shard = Arc::new(Shard::new(claim, tokio::sync::mpsc::unbounded_channel().0));
+            let logs = logs.iter().cloned();
+            self.core
+                .logs
+                .insert(logs.map(|(head, parts)| Log::new(&shard, head, parts)));
+        }
+        Ok(shards)
+    }
+
+    fn shard(&self, id: ShardId) -> Result<Arc<Shard>, StoreError> {
+        let shard = self.shards.lock().get(&id).cloned();
+        shard.ok_or_else(|| shard::not_open(id))
+    }
+
+    fn open_shards(&self) -> Vec<Arc<Shard>> {
+        self.shards.lock().values().cloned().collect()
+    }
+
+    async fn turn(&self, id: ShardId) -> tokio::sync::OwnedMutexGuard<()> {
+        let turn = Arc::clone(self.opening.lock().entry(id).or_default());
+        turn.lock_owned().await
+    }
+
+    async fn open(&self, id: ShardId, owner: OwnerEpoch) -> Result<(), StoreError> {
+        let _turn = self.turn(id).await;
+        // A shard recovers from an outage by itself, under its claim.
+        if let Some(shard) = self.shard(id).ok().filter(|it| it.claim.owner >= owner) {
+            let is_current = shard.claim.owner == owner;
+            return if is_current {
+                shard.check()
+            } else {
+                Err(StoreError::Fenced)
+            };
+        }
+        self.forget(id).await;
+        let claim = Claim {
+            shard: id,
+            owner,
+            token: self.core.env.uuid(),
+        };
+        let shard = writer::start(&self.core, claim, self.core.claim(claim).await?);
+        self.shards.lock().insert(id, shard);
+        Ok(())
+    }
+
+    async fn forget(&self, id: ShardId) {
+        if let Ok(shard) = self.shard(id) {
+            shard.close().await;
+            self.shards.lock().remove(&id);
+            self.core.logs.remove_shard(id);
+            self.core.engine.release(shard.claim);
+        }
+    }
+
+    fn queue(&self, ops: Vec<Op>) -> Result<Commit, StoreError> {
+        let mut shards = ops
+            .iter()
+            .map(|op| Ok(Arc::clone(&self.core.log(op.log())?.shard)));
+        let Some(shard) = shards.next().transpose()? else {
+            return Ok(Commit::ready(Ok(())));
+        };
+        for other in shards {
+            if !Arc::ptr_eq(&shard, &other?) {
+                return Err(StoreError::Unsupported("a group that spans shards"));
+            }
+        }
+        Ok(shard.send(Command::Group(ops)))
+    }
+}
+
+impl Drop for RemoteStore {
+    fn drop(&mut self) {
+        self.open_shards().iter().for_each(|it| it.begin_close());
+    }
+}
+
+impl LogStore for RemoteStore {
+    fn caps(&self) -> Caps {
+        Caps {
+            atomic: AtomicScope::Shard,
+            max_append: MAX_APPEND,
+            durability: Durability::Replicated,
+            shared: true,
+            reads_lag: false,
+        }
+    }
+
+    fn attach<'a>(&'a self, cluster_id: &'a str) -> StoreFuture<'a, ()> {
+        Box::pin(self.core.attach(cluster_id.to_owned()))
+    }
+
+    fn open_shard(&self, shard: ShardId, owner: OwnerEpoch) -> StoreFuture<'_, ShardInfo> {
+        Box::pin(async move {
+            self.open(shard, owner).await?;
+            Ok(ShardInfo {
+                shard,
+                damaged: Vec::new(),
+                dropped_tail_bytes: 0,
+            })
+        })
+    }
+
+    fn close_shard(&self, shard: ShardId) -> StoreFuture<'_, ()> {
+        Box::pin(async move {
+            let _turn = self.turn(shard).await;
+            self.forget(shard).await;
+            Ok(())
+        })
+    }
+
+    fn check_shard(&self, shard: ShardId) -> Result<(), StoreError> {
+        self.shard(shard)?.check()
+    }
+
+    fn create<'a>(&'a self, id: LogId, name: &'a str, shard: ShardId) -> StoreFuture<'a, ()> {
+        Box::pin(async move {
+            self.shard(shard)?
+                .send(Command::Create(id, name.to_owned()))
+                .await
+        })
+    }
+
+    fn delete(&self, topic: Uuid) -> StoreFuture<'_, ()> {
+        let shards = self.open_shards();
+        let commits = shards.iter().map(|it| it.send(Command::Delete(topic)));
+        let commits = futures_util::future::join_all(commits);
+        Box::pin(async move { commits.await.into_iter().collect() })
+    }
+
+    fn list(&self) -> StoreFuture<'_, Vec<LogInfo>> {
+        let logs = self.core.logs.all();
+        let open = logs.iter().filter(|it| it.shard.check_open().is_ok());
+        Box::pin(std::future::ready(Ok(open.map(|it| it.info()).collect())))
+    }
+
+    fn acquire(&self, id: LogId, epoch: LeaderEpoch) -> StoreFuture<'_, LogState> {
+        Box::pin(async move {
+            let log = self.core.log(id)?;
+            log.shard.send(Command::Acquire(id, epoch)).await?;
+            let Head {
+                bounds, last_epoch, ..
+            } = log.head();
+            Ok(LogState { bounds, last_epoch })
+        })
+    }
+
+    fn submit(&self, ops: Vec<Op>) -> Commit {
+        self.queue(ops)
+            .unwrap_or_else(|error| Commit::ready(Err(error)))
+    }
+
+    fn read_within(
+        &self,
+        id: LogId,
+        from: i64,
+        max_bytes: usize,
+        upto: i64,
+    ) -> StoreFuture<'_, Vec<StoredBatch>> {
+        let within = true;
+        Box::pin(self.core.read(
+            id,
+            Wanted {
+                from,
+                max_bytes,
+                upto,
+                within,
+            },
+        ))
+    }
+
+    fn read(
+        &self,
+        id: LogId,
+        from: i64,
+        max_bytes: usize,
+        upto: i64,
+    ) -> StoreFuture<'_, Vec<StoredBatch>> {
+        let within = false;
+        Box::pin(self.core.read(
+            id,
+            Wanted {
+                from,
+                max_bytes,
+                upto,
+                within,
+            },
+        ))
+    }
+
+    fn find_time(&self, id: LogId, from: i64, ms: i64) -> StoreFuture<'_, Option<StoredBatch>> {
+        Box::pin(self.core.find_time(id, from, ms))
+    }
+
+    fn pieces(&self, id: LogId, from: i64, min_bytes: u64) -> StoreFuture<'_, Vec<Piece>> {
+        Box::pin(self.core.pieces(id, from, min_bytes))
+    }
+
+    fn parts(&self, id: LogId, from: i64) -> Option<Vec<Piece>> {
+        Some(self.core.log(id).ok()?.parts(from, |_, _| true))
+    }
+
+    fn size(&self, id: LogId) -> Option<Size> {
+        Some(self.core.log(id).ok()?.size())
+    }
+
+    fn settled(&self, id: LogId) -> Option<i64> {
+        Some(self.bounds(id)?.end)
+    }
+
+    fn rewrite(&self, rewrite: Rewrite) -> StoreFuture<'_, Rewritten> {
+        Box::pin(async move {
+            let _turn = self.sifting.lock().await;
+            self.core.rewrite(&rewrite).await
+        })
+    }
+
+    fn bounds(&self, id: LogId) -> Option<Bounds> {
+        Some(self.core.log(id).ok()?.bounds())
+    }
+
+    fn watch(&self, id: LogId) -> Option<watch::Receiver<Bounds>> {
+        Some(self.core.log(id).ok()?.watch())
+    }
+
+    fn requests(&self) -> Option<&Requests> {
+        self.core.engine.requests().or(Some(&self.core.calls))
+    }
+
+    fn close(&self) -> StoreFuture<'_, ()> {
+        Box::pin(async move {
+            let shards = self.open_shards();
+            for shard in &shards {
+                shard.begin_close();
+            }
+            for shard in shards {
+                self.close_shard(shard.claim.shard).await?;
+            }
+            Ok(())
+        })
+    }
+}

@@ -1,0 +1,200 @@
+//! Reads: from the newest batches in memory, or else from the engine.
+
+use super::log::Log;
+use super::{Core, Row, Span};
+use crate::ids::LogId;
+use crate::record::batch::{Batch, BatchHeader};
+use crate::store::registry::Registered as _;
+use crate::store::{Piece, StoreError, StoredBatch, Wanted};
+
+/// The most that one read returns, apart from its first batch.
+const READ_BYTES_MAX: usize = 16 << 20;
+
+/// Checks that pieces cover a log from `from` on without a hole. A hole means that a trim has
+/// overtaken the read, possibly by a newer owner, or that the server has lost rows.
+fn check_cover(
+    log: &Log,
+    from: i64,
+    pieces: impl Iterator<Item = Piece>,
+) -> Result<(), StoreError> {
+    log.bounds_for(from)?;
+    let mut next = from;
+    let covers = |it: Piece| it.base <= std::mem::replace(&mut next, it.last + 1);
+    if pieces.into_iter().all(covers) && next > from {
+        return Ok(());
+    }
+    let id = log.id();
+    Err(StoreError::Unavailable(format!(
+        "log {id}: batches are missing after offset {from}"
+    )))
+}
+
+impl Row {
+    pub(super) fn header(&self, id: LogId, checks_crc: bool) -> Result<BatchHeader, StoreError> {
+        let header = if checks_crc {
+            Batch::parse(self.bytes.clone()).map(|it| *it.header()).ok()
+        } else {
+            BatchHeader::read(&self.bytes).ok()
+        };
+        let last = self.piece.last;
+        let header = header.filter(|it| it.last_offset() == last);
+        header.ok_or_else(|| StoreError::Corrupt {
+            path: format!("log {id}"),
+            why: format!("the batch that ends at offset {last} is corrupt"),
+        })
+    }
+
+    pub(super) fn into_batch(self, header: &BatchHeader) -> StoredBatch {
+        StoredBatch {
+            bytes: self.bytes,
+            base_offset: header.base_offset,
+            last_offset: self.piece.last,
+            append_ms: self.append_ms,
+        }
+    }
+}
+
+/// How many of these pieces a read returns.
+fn fitting(pieces: impl Iterator<Item = Piece>, wanted: &Wanted) -> usize {
+    let (mut bytes, max) = (0, wanted.max_bytes.min(READ_BYTES_MAX) as u64);
+    let fits = pieces.take_while(|piece| {
+        let is_forced = bytes == 0 && !wanted.within;
+        bytes += piece.bytes;
+        piece.base < wanted.upto && (is_forced || bytes <= max)
+    });
+    fits.count()
+}
+
+impl Core {
+    async fn pieces_of(&self, log: &Log, span: Span) -> Result<Vec<Piece>, StoreError> {
+        let from = *span.keys.start();
+        let pieces = self.locate(span).await?;
+        check_cover(log, from, pieces.iter().copied()).map(|()| pieces)
+    }
+
+    /// Empty if no row ends in the span, or none fits.
+    pub(super) async fn rows(&self, log: &Log, span: Span) -> Result<Vec<Row>, StoreError> {
+        let from = *span.keys.start();
+        let rows = self.fetch(span).await?;
+        if !rows.is_empty() {
+            check_cover(log, from, rows.iter().map(|it| it.piece))?;
+        }
+        Ok(rows)
+    }
+
+    async fn fetch_from(
+        &self,
+        log: &Log,
+        from: i64,
+        (max_bytes, within): (u64, bool),
+    ) -> Result<Vec<Row>, StoreError> {
+        let mut tried = None;
+        // Compaction may remove every row of a span, and then joins its parts with later ones.
+        while let Some(span) = log.span_from(from, max_bytes)
+            && tried.replace(span.keys.clone()).as_ref() != Some(&span.keys)
+        {
+            let rows = self.rows(log, Span { within, ..span }).await?;
+            if within || !rows.is_empty() {
+                return Ok(rows);
+            }
+        }
+        check_cover(log, from, std::iter::empty()).map(|()| Vec::new())
+    }
+
+    pub(super) async fn read(
+        &self,
+        id: LogId,
+        wanted: Wanted,
+    ) -> Result<Vec<StoredBatch>, StoreError> {
+        let (log, from, within) = (self.log(id)?, wanted.from, wanted.within);
+        let bytes = wanted.max_bytes.min(READ_BYTES_MAX) as u64;
+        if from >= log.bounds_for(from)?.end.min(wanted.upto) {
+            return Ok(Vec::new());
+        }
+        let mut rows = log.recent(from, bytes).unwrap_or_default();
+        let is_fetched = rows.is_empty();
+        if is_fetched {
+            rows = self.fetch_from(&log, from, (bytes.max(1), within)).await?;
+        }
+        rows.truncate(fitting(rows.iter().map(|it| it.piece), &wanted));
+        let mut batches = Vec::with_capacity(rows.len());
+        for row in rows {
+            match row.header(id, is_fetched) {
+                Ok(header) if header.base_offset < wanted.upto => {
+                    batches.push(row.into_batch(&header));
+                }
+                Err(error) if batches.is_empty() => return Err(error),
+                _ => break,
+            }
+        }
+        Ok(batches)
+    }
+
+    pub(super) async fn pieces(
+        &self,
+        id: LogId,
+        from: i64,
+        min_bytes: u64,
+    ) -> Result<Vec<Piece>, StoreError> {
+        let log = self.log(id)?;
+        log.bounds_for(from)?;
+        let (mut pieces, mut next, mut rest) = (Vec::new(), from, min_bytes.max(1));
+        while let Some(span) = log.span_from(next, rest.min(READ_BYTES_MAX as u64)) {
+            for piece in self.pieces_of(&log, span).await? {
+                let base = piece.base.max(from);
+                pieces.push(Piece { base, ..piece });
+                (next, rest) = (piece.last + 1, rest.saturating_sub(piece.bytes));
+                if rest == 0 {
+                    return Ok(pieces);
+                }
+            }
+        }
+        Ok(pieces)
+    }
+
+    pub(super) async fn find_time(
+        &self,
+        id: LogId,
+        mut from: i64,
+        timestamp_ms: i64,
+    ) -> Result<Option<StoredBatch>, StoreError> {
+        let log = self.log(id)?;
+        loop {
+            from = from.max(log.bounds().start);
+            let Some(part) = log.part_reaching(from, timestamp_ms) else {
+                return Ok(None);
+            };
+            from = from.max(part.base);
+            match self
+                .find_in(&log, log.span(from..=part.last, u64::MAX), timestamp_ms)
+                .await
+            {
+                Ok(Ok(batch)) => return Ok(Some(batch)),
+                Ok(Err(next)) => from = next,
+                // A trim has overtaken the search.
+                Err(StoreError::OutOfRange { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// The first of these rows that reaches a timestamp, or else the offset after them.
+    async fn find_in(
+        &self,
+        log: &Log,
+        span: Span,
+        timestamp_ms: i64,
+    ) -> Result<Result<StoredBatch, i64>, StoreError> {
+        let next = span.keys.end() + 1;
+        let pieces = self.pieces_of(log, span).await?;
+        for piece in pieces.iter().filter(|it| it.max_timestamp >= timestamp_ms) {
+            for row in self.rows(log, log.span(piece.last..=piece.last, 0)).await? {
+                let header = row.header(log.id(), true)?;
+                if header.reaches(timestamp_ms) {
+                    return Ok(Ok(row.into_batch(&header)));
+                }
+            }
+        }
+        Ok(Err(next))
+    }
+}

@@ -1,0 +1,117 @@
+//! An open shard as callers see it: its queue and its condition.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
+
+use super::Claim;
+use super::draft::Command;
+use crate::ids::ShardId;
+use crate::store::{Commit, StoreError};
+
+/// Bytes that may wait for the writer. The broker's budget for requests is the tighter bound.
+const QUEUE_BYTES_MAX: usize = 512 << 20;
+
+pub(super) fn not_open(shard: ShardId) -> StoreError {
+    StoreError::Offline(format!("shard {} is not open", shard.0))
+}
+
+#[derive(Debug)]
+pub(super) struct Reply {
+    to: oneshot::Sender<Result<(), StoreError>>,
+    _room: OwnedSemaphorePermit,
+}
+
+impl Reply {
+    pub(super) fn send(self, outcome: Result<(), StoreError>) {
+        // The caller need not wait.
+        self.to.send(outcome).unwrap_or_default();
+    }
+}
+
+pub(super) type Queued = (Command, Reply);
+
+#[derive(Debug)]
+pub(super) struct Shard {
+    pub(super) claim: Claim,
+    /// The writer's queue, or why the shard serves nothing any more.
+    queue: Mutex<Result<mpsc::UnboundedSender<Queued>, StoreError>>,
+    room: Arc<Semaphore>,
+    grown: Notify,
+    /// The last failure of the server, until it responds again.
+    trouble: Mutex<Option<StoreError>>,
+    /// Canceled when the writer has ended.
+    pub(super) ended: CancellationToken,
+}
+
+impl Shard {
+    pub(super) fn new(claim: Claim, queue: mpsc::UnboundedSender<Queued>) -> Self {
+        Self {
+            claim,
+            queue: Mutex::new(Ok(queue)),
+            room: Arc::new(Semaphore::new(QUEUE_BYTES_MAX)),
+            grown: Notify::new(),
+            trouble: Mutex::default(),
+            ended: CancellationToken::new(),
+        }
+    }
+
+    pub(super) fn check_open(&self) -> Result<(), StoreError> {
+        self.queue.lock().as_ref().map(drop).map_err(Clone::clone)
+    }
+
+    pub(super) fn check(&self) -> Result<(), StoreError> {
+        self.check_open()?;
+        self.trouble.lock().clone().map_or(Ok(()), Err)
+    }
+
+    /// Notes whether the server responds, and logs when that changes.
+    pub(super) fn note(&self, trouble: Option<StoreError>) {
+        let (shard, before) = (self.claim.shard.0, self.trouble.lock().is_some());
+        match &trouble {
+            Some(error) if !before => tracing::warn!(shard, %error, "failed to reach the store"),
+            None if before => tracing::info!(shard, "the store responds again"),
+            _ => {}
+        }
+        *self.trouble.lock() = trouble;
+    }
+
+    pub(super) fn send(&self, command: Command) -> Commit {
+        let bytes = u32::try_from(command.bytes()).unwrap_or(u32::MAX);
+        let Ok(room) = Arc::clone(&self.room).try_acquire_many_owned(bytes) else {
+            let why = "too many writes are waiting for the store".to_owned();
+            return Commit::ready(Err(StoreError::Unavailable(why)));
+        };
+        let (to, commit) = Commit::pair();
+        let reply = Reply { to, _room: room };
+        match &*self.queue.lock() {
+            // A writer that has gone drops the reply, which reads as an unknown outcome.
+            Ok(queue) => drop(queue.send((command, reply))),
+            Err(error) => reply.send(Err(error.clone())),
+        }
+        self.grown.notify_one();
+        commit
+    }
+
+    pub(super) async fn has_queued(&self, bytes: usize) {
+        while QUEUE_BYTES_MAX - self.room.available_permits() < bytes {
+            self.grown.notified().await;
+        }
+    }
+
+    /// Rejects all further calls. What is queued stays queued.
+    pub(super) fn end(&self, why: StoreError) {
+        *self.queue.lock() = Err(why);
+    }
+
+    pub(super) fn begin_close(&self) {
+        self.end(not_open(self.claim.shard));
+    }
+
+    pub(super) async fn close(&self) {
+        self.begin_close();
+        self.ended.cancelled().await;
+    }
+}

@@ -1,0 +1,117 @@
+//! Compaction: a few parts at a time pass the filter, and one round replaces their rows.
+//! The last row of each step stays, without records if none is left, so that no offset is left out.
+
+use tokio::sync::oneshot;
+
+use super::draft::{Command, PART_BYTES, Replace, row};
+use super::log::Log;
+use super::{Core, Row};
+use crate::record::batch::BatchHeader;
+use crate::record::rebuild::filler;
+use crate::runtime::Pace;
+use crate::store::{Left, Rewrite, Rewritten, StoreError};
+
+/// What becomes of consecutive rows, which are not empty.
+fn sift(rewrite: &Rewrite, number: i64, from: i64, rows: &[Row]) -> Result<Replace, StoreError> {
+    let last = rows.last().map_or(from, |it| it.piece.last);
+    let mut base = rows.first().map_or(from, |it| it.piece.base);
+    let mut replace = Replace {
+        id: rewrite.log,
+        number,
+        epoch: rewrite.epoch,
+        read: (from, last),
+        rows: Vec::new(),
+        bytes_before: rows.iter().map(|it| it.piece.bytes).sum(),
+        bytes_after: 0,
+    };
+    for old in rows {
+        let header = old.header(rewrite.log, true)?;
+        let bytes = match rewrite.sieve.sift(&old.clone().into_batch(&header)) {
+            Left::Whole => old.bytes.clone(),
+            Left::Batch(bytes) => bytes,
+            Left::Nothing if old.piece.last == last => filler(&header),
+            Left::Nothing => continue,
+        };
+        let new = row(
+            base,
+            &BatchHeader::read(&bytes).unwrap_or(header),
+            old.append_ms,
+            bytes,
+        );
+        base = new.piece.last + 1;
+        replace.bytes_after += new.piece.bytes;
+        replace.rows.push(new);
+    }
+    Ok(replace)
+}
+
+impl Core {
+    /// See [`crate::store::LogStore::rewrite`]. It ends at a corrupt batch.
+    pub(super) async fn rewrite(&self, rewrite: &Rewrite) -> Result<Rewritten, StoreError> {
+        let log = self.log(rewrite.log)?;
+        if log.head().epoch != Some(rewrite.epoch) {
+            return Err(StoreError::Fenced);
+        }
+        let mut done = Rewritten::default();
+        let mut pace = Pace::new(&self.env.clock, rewrite.bytes_per_second);
+        loop {
+            done.upto = done.upto.max(log.bounds().start);
+            match self.step(&log, rewrite, &mut done).await {
+                Ok(Some(bytes)) => pace.after(bytes).await,
+                // A trim has overtaken the step.
+                Err(StoreError::OutOfRange { .. }) => {}
+                Err(error) if done.bytes_before == 0 => return Err(error),
+                Ok(None) | Err(_) => return Ok(done),
+            }
+        }
+    }
+
+    /// Returns the bytes that were moved, or `None` at the end.
+    async fn step(
+        &self,
+        log: &Log,
+        rewrite: &Rewrite,
+        done: &mut Rewritten,
+    ) -> Result<Option<u64>, StoreError> {
+        let (from, end) = (done.upto, log.bounds().end);
+        // The log's last batch stays as it is.
+        let limit = rewrite.upto.min(end - 1) - 1;
+        let parts = log.parts(from, |bytes, next| bytes + next.bytes <= PART_BYTES);
+        let last = parts.last().map_or(limit, |it| it.last.min(limit));
+        let rows = if from <= last {
+            self.rows(log, log.span(from..=last, u64::MAX)).await?
+        } else {
+            Vec::new()
+        };
+        if rows.is_empty() {
+            log.bounds_for(from)?;
+            if last < limit {
+                return Err(StoreError::Unavailable(format!(
+                    "batches are missing at {from}"
+                )));
+            }
+            done.upto = from.max(rewrite.upto.min(end));
+            return Ok(None);
+        }
+        // The filter decompresses batches.
+        let ((reply, sifted), asked, number) = (oneshot::channel(), rewrite.clone(), log.number);
+        let work = async move {
+            let sifted = sift(&asked, number, from, &rows);
+            drop(reply.send(sifted.map(|it| (it.rows != rows, it))));
+        };
+        drop(self.env.runtime.spawn_io("store-sift", Box::pin(work)));
+        let failed = |_| StoreError::Unavailable("failed to run the compaction".to_owned());
+        let (is_changed, replace) = sifted.await.map_err(failed)??;
+        if !rewrite.sieve.stands() {
+            return Ok(None);
+        }
+        let (before, after, read) = (replace.bytes_before, replace.bytes_after, replace.read);
+        if is_changed {
+            log.shard.send(Command::Replace(Box::new(replace))).await?;
+        }
+        done.upto = read.1 + 1;
+        done.bytes_before += before;
+        done.bytes_after += after;
+        Ok(Some(before + after))
+    }
+}

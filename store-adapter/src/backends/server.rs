@@ -1,0 +1,50 @@
+//! The servers that a store URL can name.
+
+use std::fmt;
+
+#[cfg(feature = "postgres")]
+use super::postgres::{Postgres, PostgresConfig};
+use super::remote::RemoteStore;
+use crate::runtime::Env;
+use crate::store::StoreError;
+
+/// Where a store is. `Display` and `Debug` show no secret.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Server {
+    /// A schema of a PostgreSQL database.
+    #[cfg(feature = "postgres")]
+    Postgres(Box<PostgresConfig>),
+}
+
+impl Server {
+    /// The scheme of its URL.
+    pub fn label(&self) -> &'static str {
+        match *self {
+            #[cfg(feature = "postgres")]
+            Self::Postgres(_) => "postgres",
+        }
+    }
+
+    /// Does not connect yet. With `must_exist`, attaching fails instead of creating the store.
+    #[allow(unused_variables, reason = "it depends on the features")]
+    pub fn store(&self, env: Env, must_exist: bool) -> Result<RemoteStore, StoreError> {
+        match *self {
+            #[cfg(feature = "postgres")]
+            Self::Postgres(ref config) => Ok(RemoteStore::new(
+                env,
+                Postgres::new((**config).clone(), must_exist)?,
+            )),
+        }
+    }
+}
+
+impl fmt::Display for Server {
+    #[allow(unused_variables, reason = "it depends on the features")]
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            #[cfg(feature = "postgres")]
+            Self::Postgres(ref config) => config.fmt(f),
+        }
+    }
+}

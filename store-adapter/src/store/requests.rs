@@ -1,0 +1,42 @@
+//! Counts the requests of a store to its server.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+/// Totals of one kind of request.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Tally {
+    /// Requests that have ended.
+    pub count: u64,
+    /// Those that failed or took too long.
+    pub failures: u64,
+    /// The time that they took.
+    pub time: Duration,
+    /// The payload of those that succeeded.
+    pub bytes: u64,
+}
+
+/// Totals by operation.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Requests(Mutex<BTreeMap<&'static str, Tally>>);
+
+impl Requests {
+    /// Counts a request. `bytes` is `None` if it failed.
+    pub fn count(&self, operation: &'static str, time: Duration, bytes: Option<u64>) {
+        let mut all = self.0.lock();
+        let tally = all.entry(operation).or_default();
+        tally.count += 1;
+        tally.failures += u64::from(bytes.is_none());
+        tally.time += time;
+        tally.bytes += bytes.unwrap_or(0);
+    }
+
+    /// The totals so far.
+    pub fn totals(&self) -> BTreeMap<&'static str, Tally> {
+        self.0.lock().clone()
+    }
+}

@@ -1,0 +1,40 @@
+//! Whether an operation may be applied to a log.
+
+use super::{Bounds, Op, StoreError};
+use crate::ids::LeaderEpoch;
+
+impl Op {
+    /// Moves the bounds of a log that is held under `held`, or says why the operation is rejected.
+    pub(crate) fn apply(
+        &self,
+        held: Option<LeaderEpoch>,
+        bounds: &mut Bounds,
+        max_append: usize,
+    ) -> Result<(), StoreError> {
+        let Bounds { start, end } = *bounds;
+        match self {
+            Self::Append(it) if held != Some(it.epoch) => return Err(StoreError::Fenced),
+            Self::Trim { epoch, .. } if held != Some(*epoch) => return Err(StoreError::Fenced),
+            Self::Append(append) => {
+                let header = append.batch.header();
+                if append.batch.total_len() > max_append {
+                    return Err(StoreError::TooLarge { max: max_append });
+                }
+                if append.expect_end != end {
+                    return Err(StoreError::EndMismatch { end });
+                }
+                if header.base_offset != end || header.last_offset_delta < 0 {
+                    return Err(StoreError::Unsupported(
+                        "a batch whose offsets do not continue from the log end offset",
+                    ));
+                }
+                bounds.end = header.last_offset().saturating_add(1);
+            }
+            Self::Trim { start: new, .. } if *new > end => {
+                return Err(StoreError::OutOfRange { start, end });
+            }
+            Self::Trim { start: new, .. } => bounds.start = start.max(*new),
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,248 @@
+//! Real PostgreSQL and MinIO servers on loopback. `scripts/setup-clients.sh servers` installs them.
+
+mod postgres;
+pub mod proxy;
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use parking_lot::Mutex;
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::TempDir;
+
+use crate::process::{Port, Process, cache_dir, free_port};
+use crate::wallclock::poll_until;
+
+/// The account of both servers.
+pub const USER: &str = "tester";
+/// Its password, or secret key.
+pub const PASSWORD: &str = "not-a-real-secret";
+const BUCKET: &str = "records";
+
+/// What a server is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Product {
+    /// With TLS and a password.
+    Postgres,
+    /// Over HTTP.
+    Minio,
+}
+
+/// A server with its files, which is killed when dropped.
+#[derive(Debug)]
+pub struct Server {
+    /// What it is.
+    pub product: Product,
+    process: Mutex<Option<Process>>,
+    port: Port,
+    dir: TempDir,
+}
+
+/// The server that concurrent tests share, if `FENCEPOST_WIRE_STORE` is `postgres:` or `s3:`.
+pub fn from_env() -> Option<Arc<Server>> {
+    static SHARED: Mutex<Weak<Server>> = Mutex::new(Weak::new());
+    let product = match std::env::var("FENCEPOST_WIRE_STORE").ok()?.as_str() {
+        "postgres:" => Product::Postgres,
+        "s3:" => Product::Minio,
+        _ => return None,
+    };
+    let mut shared = SHARED.lock();
+    let server = shared
+        .upgrade()
+        .unwrap_or_else(|| Server::start(product).unwrap());
+    *shared = Arc::downgrade(&server);
+    Some(server)
+}
+
+/// The environment variables with which a broker signs in.
+pub fn credentials() -> Vec<(String, String)> {
+    let names = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "PGPASSWORD"];
+    let pairs = names.into_iter().zip([USER, PASSWORD, PASSWORD]);
+    pairs
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .collect()
+}
+
+fn output(command: &mut Command) -> Result<String> {
+    let output = command.output().with_context(|| format!("{command:?}"))?;
+    ensure!(output.status.success(), "{command:?}: {output:?}");
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+impl Server {
+    /// Starts an empty one.
+    pub fn start(product: Product) -> Result<Arc<Self>> {
+        let server = Self {
+            product,
+            process: Mutex::default(),
+            port: free_port()?,
+            dir: tempfile::tempdir()?,
+        };
+        match product {
+            Product::Postgres => server.init_postgres()?,
+            Product::Minio => std::fs::create_dir_all(server.bucket_dir())?,
+        }
+        server.restart()?;
+        Ok(Arc::new(server))
+    }
+
+    /// Its port.
+    pub fn port(&self) -> u16 {
+        self.port.number()
+    }
+
+    /// A file or directory of the server.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    /// Where MinIO keeps its objects, each in a directory of its name.
+    pub fn bucket_dir(&self) -> PathBuf {
+        self.path("data").join(BUCKET)
+    }
+
+    /// The URL of the store in a schema, or under a prefix.
+    pub fn url(&self, name: &str) -> String {
+        self.url_at(self.port(), name)
+    }
+
+    /// The same through another port.
+    pub fn url_at(&self, port: u16, name: &str) -> String {
+        match self.product {
+            Product::Postgres => {
+                format!("postgres://{USER}@127.0.0.1:{port}/postgres?schema={name}")
+            }
+            Product::Minio => {
+                format!("s3://{BUCKET}/{name}?endpoint=http://127.0.0.1:{port}&interval_ms=2")
+            }
+        }
+    }
+
+    /// The name of the store that belongs to a data directory.
+    pub fn name_for(data_dir: &Path) -> String {
+        format!(
+            "s{:08x}",
+            crc32c::crc32c(data_dir.as_os_str().as_encoded_bytes())
+        )
+    }
+
+    /// Sends a signed request for an object to MinIO. `arguments` are curl's.
+    pub fn curl(&self, path: &str, arguments: &[&str]) -> Result<String> {
+        let mut curl = Command::new("curl");
+        curl.args(["-sSf", "--aws-sigv4", "aws:amz:us-east-1:s3"]);
+        curl.args(["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]);
+        curl.args(["--user", &format!("{USER}:{PASSWORD}")])
+            .args(arguments);
+        output(curl.arg(format!("http://127.0.0.1:{}/{BUCKET}/{path}", self.port())))
+    }
+
+    fn minio(&self) -> Command {
+        let installed = cache_dir().join("servers/minio/bin/minio");
+        let mut command = Command::new(if installed.exists() {
+            installed
+        } else {
+            "minio".into()
+        });
+        command.args([
+            "server",
+            "--quiet",
+            "--address",
+            &format!("127.0.0.1:{}", self.port()),
+        ]);
+        command
+            .arg("--certs-dir")
+            .arg(self.path("certs"))
+            .arg(self.path("data"));
+        command.envs([("MINIO_ROOT_USER", USER), ("MINIO_ROOT_PASSWORD", PASSWORD)]);
+        let off = ["MINIO_UPDATE", "MINIO_BROWSER", "MINIO_CALLHOME_ENABLE"];
+        command.envs(off.map(|name| (name, "off")));
+        command
+    }
+
+    /// Starts it on its files and its port, and waits until it serves.
+    pub fn restart(&self) -> Result<()> {
+        let mut command = match self.product {
+            Product::Postgres => self.postgres()?,
+            Product::Minio => self.minio(),
+        };
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(self.path("log"))?;
+        command
+            .stdin(Stdio::null())
+            .stdout(log.try_clone()?)
+            .stderr(log);
+        let child = command
+            .spawn()
+            .context("run `scripts/setup-clients.sh servers`")?;
+        *self.process.lock() = Some(Process::new(child));
+        let serves = || match self.product {
+            Product::Postgres => self.sql("SELECT").is_ok(),
+            Product::Minio => self.curl("?list-type=2", &[]).is_ok(),
+        };
+        ensure!(
+            poll_until(Duration::from_mins(2), Duration::from_millis(50), serves),
+            "{:?} did not start:\n{}",
+            self.product,
+            std::fs::read_to_string(self.path("log"))?
+        );
+        Ok(())
+    }
+
+    /// Ends it and its child processes with SIGKILL.
+    pub fn kill(&self) -> Result<()> {
+        let mut process = self.process.lock().take().context("it does not run")?;
+        // Stopped, it neither starts nor reaps children.
+        process.signal(Signal::STOP)?;
+        let children =
+            std::fs::read_to_string(format!("/proc/{0}/task/{0}/children", process.pid()))?;
+        for child in children.split_whitespace() {
+            kill_process(
+                Pid::from_raw(child.parse()?).context("process 0")?,
+                Signal::KILL,
+            )?;
+        }
+        let is_gone = |child: &str| {
+            let status = std::fs::read_to_string(format!("/proc/{child}/status"));
+            status.map_or(true, |status| status.contains("zombie"))
+        };
+        let are_gone = || children.split_whitespace().all(is_gone);
+        ensure!(poll_until(
+            Duration::from_mins(1),
+            Duration::from_millis(5),
+            are_gone
+        ));
+        process.kill()
+    }
+
+    /// The bytes that a store takes: of its batches in PostgreSQL, and of its objects in MinIO.
+    pub fn bytes(&self, name: &str) -> Result<u64> {
+        if self.product == Product::Postgres {
+            let sum = format!("SELECT coalesce(sum(length(bytes)), 0) FROM {name}.batches");
+            return Ok(self.sql(&sum)?.parse()?);
+        }
+        let listing = self.curl(&format!("?list-type=2&prefix={name}%2F"), &[])?;
+        let sizes = listing
+            .split("<Size>")
+            .skip(1)
+            .filter_map(|it| it.split_once('<'));
+        sizes.map(|(size, _)| Ok(size.parse::<u64>()?)).sum()
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        // Killed, PostgreSQL would leave its shared memory behind.
+        if let Some(process) = self.process.get_mut().as_mut()
+            && self.product == Product::Postgres
+            && process.signal(Signal::QUIT).is_ok()
+        {
+            process.child().wait().ok();
+        }
+    }
+}

@@ -1,0 +1,16 @@
+//! Stores on the servers of [`blackbox::servers`], in this process.
+
+use std::sync::Arc;
+
+use blackbox::servers::PASSWORD;
+use store_adapter::postgres::PostgresConfig;
+use store_adapter::runtime::Env;
+use store_adapter::server::Server;
+use store_adapter::store::LogStore;
+
+/// A broker's handle on the store at a URL.
+pub fn store_at(url: &str) -> Arc<dyn LogStore> {
+    let config = PostgresConfig::parse(url, Some(PASSWORD), |_| Err("no files".to_owned()));
+    let server = Server::Postgres(Box::new(config.unwrap()));
+    Arc::new(server.store(Env::real(), false).unwrap())
+}
