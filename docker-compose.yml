@@ -70,6 +70,65 @@ services:
       - "9095:9092"
       - "127.0.0.1:9647:9644"
 
+  # A broker in front of PostgreSQL, and one in front of an S3 server: see docs/stores.md.
+  on-postgres:
+    build: .
+    profiles: [postgres]
+    command: [serve, --data-dir, /var/lib/fencepost, --store, "postgres://fencepost@postgres/fencepost",
+      --default, "listeners=PLAINTEXT://0.0.0.0:9092",
+      --default, "advertised.listeners=PLAINTEXT://localhost:9097"]
+    environment:
+      PGPASSWORD: &password ${STORE_PASSWORD:-for-local-use}
+    depends_on:
+      postgres: {condition: service_healthy}
+    ports:
+      - "127.0.0.1:9097:9092"
+    volumes:
+      - on-postgres:/var/lib/fencepost
+    stop_grace_period: 30s
+  postgres:
+    image: postgres:15
+    profiles: [postgres]
+    environment:
+      POSTGRES_USER: fencepost
+      POSTGRES_PASSWORD: *password
+    healthcheck:
+      test: [CMD, pg_isready, -h, 127.0.0.1, -U, fencepost]
+      interval: 2s
+      start_period: 60s
+    volumes:
+      - postgres:/var/lib/postgresql/data
+  on-s3:
+    build: .
+    profiles: [s3]
+    command: [serve, --data-dir, /var/lib/fencepost, --store, "s3://records?endpoint=http://minio:9000",
+      --default, "listeners=PLAINTEXT://0.0.0.0:9092",
+      --default, "advertised.listeners=PLAINTEXT://localhost:9098"]
+    environment:
+      AWS_ACCESS_KEY_ID: fencepost
+      AWS_SECRET_ACCESS_KEY: *password
+    depends_on:
+      minio: {condition: service_healthy}
+    ports:
+      - "127.0.0.1:9098:9092"
+    volumes:
+      - on-s3:/var/lib/fencepost
+    stop_grace_period: 30s
+  minio:
+    image: quay.io/minio/minio:RELEASE.2025-01-20T14-49-07Z
+    profiles: [s3]
+    # MinIO takes a directory for a bucket.
+    entrypoint: [sh, -c, "mkdir -p /data/records && exec minio server /data"]
+    environment:
+      MINIO_ROOT_USER: fencepost
+      MINIO_ROOT_PASSWORD: *password
+    healthcheck:
+      test: [CMD, curl, -fs, "http://127.0.0.1:9000/minio/health/cluster"]
+      interval: 2s
+      start_period: 60s
+    volumes:
+      - minio:/data
+
   # A source to migrate from: see docs/migration.md.
   kafka:
     image: apache/kafka:4.3.1
@@ -92,6 +151,10 @@ services:
 volumes:
   data: {}
   shared: {}
+  on-postgres: {}
+  postgres: {}
+  on-s3: {}
+  minio: {}
 secrets:
   admin-token:
     file: token

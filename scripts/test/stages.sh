@@ -112,7 +112,7 @@ stage_servers() {
 
 # The wire tests that depend on the store or on transaction.version, with the other choices.
 stage_stores() {
-    local status=0
+    local status=0 store
     FENCEPOST_WIRE_TXN_VERSION=1 wire txn_apis:: transactions:: || status=1
     FENCEPOST_WIRE_STORE='sled:?layout=kv' wire compaction:: retention:: trimming:: \
         idempotence:: kill:: || status=1
@@ -121,6 +121,14 @@ stage_stores() {
         records:: pipeline:: transactions:: --skip kill --skip restart \
         --skip transactions::crashes --skip the_newest_record_of_every_key --skip r03_r04 ||
         status=1
+    scripts/setup-clients.sh packages servers
+    # The two tests that are skipped replace or restore the embedded store's files.
+    for store in postgres: s3:; do
+        FENCEPOST_WIRE_STORE=$store wire compaction:: retention:: trimming:: idempotence:: kill:: \
+            order:: records:: pipeline:: transactions:: reading:: topics:: brokers:: \
+            migration::mirror --skip an_incompatible_broker --skip a_source_that_was_truncated ||
+            status=1
+    done
     run_marked stores 1 || status=1
     return "$status"
 }

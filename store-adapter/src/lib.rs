@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `record` | the v2 record batch: [`batch`], [`records`], [`compression`], [`control`] |
 //! | [`store`] | the log store trait, and [`offline`] access to a stopped store |
-//! | `backends` | the stores: [`journal`], `kv`, [`memory`], [`strict`], `postgres`, and [`remote`] |
+//! | `backends` | the stores: [`journal`], `kv`, [`memory`], [`strict`], `postgres`, `s3`, [`remote`] |
 //! | [`volume`] | the shared directory tree, and the only code that opens its files |
 //! | [`runtime`] | clock, randomness, tasks and threads; [`local`] identifies the host |
 //! | `conformance` | the tests that every store passes |
@@ -27,6 +27,8 @@ pub mod volume;
 pub use backends::kv;
 #[cfg(feature = "postgres")]
 pub use backends::postgres;
+#[cfg(feature = "s3")]
+pub use backends::s3;
 pub use backends::{guard, journal, memory, remote, server, strict};
 pub use record::{batch, blob, compression, control, rebuild, records};
 pub use runtime::local;

@@ -241,8 +241,8 @@ const KEYS: &[Key] = &[
          indexes them in sled. `sled:?layout=kv` stores records in sled itself, for small \
          installations. `memory:` loses all data when the process exits. `strict:` is an in-memory \
          store for tests that gives only the minimum guarantees required of a store. \
-         `postgres://USER@HOST/DB` keeps records in PostgreSQL. The store of an existing data \
-         directory cannot be changed.",
+         `postgres://USER@HOST/DB` keeps records in PostgreSQL, and `s3://BUCKET/PREFIX` in S3. \
+         The store of an existing data directory cannot be changed.",
     ),
     used(
         "flush.policy",

@@ -65,6 +65,18 @@ fn postgres(settings: &Settings, url: &str) -> Result<StoreKind, ConfigError> {
     )))
 }
 
+#[cfg(feature = "s3")]
+fn s3(settings: &Settings, url: &str) -> Result<StoreKind, ConfigError> {
+    let text = |it: std::ffi::OsString| it.to_string_lossy().into_owned();
+    let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
+    let config = store_adapter::s3::S3Config::parse(url, variables);
+    let config =
+        config.map_err(|why| settings.refuse("store", format!("a URL for which {why}")))?;
+    Ok(StoreKind::Remote(store_adapter::server::Server::S3(
+        Box::new(config),
+    )))
+}
+
 /// The store and the data directory.
 pub(super) fn parse(settings: &Settings) -> Result<(StoreKind, PathBuf), ConfigError> {
     let dirs = settings.get("log.dirs").value;
@@ -76,8 +88,12 @@ pub(super) fn parse(settings: &Settings) -> Result<(StoreKind, PathBuf), ConfigE
     if url.starts_with("postgres://") || url.starts_with("postgresql://") {
         return Ok((postgres(settings, &url)?, dirs.into()));
     }
+    #[cfg(feature = "s3")]
+    if url.starts_with("s3://") {
+        return Ok((s3(settings, &url)?, dirs.into()));
+    }
     let stores =
-        r#"one of "sled:", "sled:?layout=kv", "memory:", "strict:", "postgres://USER@HOST/DB""#;
+        r#"one of "sled:", "sled:?layout=kv", "memory:", "strict:", "postgres://...", "s3://...""#;
     let refuse = || settings.refuse("store", stores);
     let (scheme, rest) = url.split_once(':').ok_or_else(refuse)?;
     let (path, option) = match rest.split_once('?') {

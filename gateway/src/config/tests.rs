@@ -83,27 +83,27 @@ fn wrong_values_say_which_where_and_what_is_allowed() {
         (
             "store",
             "tape:",
-            r#"one of "sled:", "sled:?layout=kv", "memory:", "strict:", "postgres://USER@HOST/DB""#,
+            r#"one of "sled:", "sled:?layout=kv", "memory:", "strict:", "postgres://...", "s3://...""#,
         ),
         (
             "store",
             "sled",
-            r#"one of "sled:", "sled:?layout=kv", "memory:", "strict:", "postgres://USER@HOST/DB""#,
+            r#"one of "sled:", "sled:?layout=kv", "memory:", "strict:", "postgres://...", "s3://...""#,
         ),
         (
             "store",
             "sled:?layout=heap",
-            r#"one of "sled:", "sled:?layout=kv", "memory:", "strict:", "postgres://USER@HOST/DB""#,
+            r#"one of "sled:", "sled:?layout=kv", "memory:", "strict:", "postgres://...", "s3://...""#,
         ),
         (
             "store",
             "memory:here",
-            r#"one of "sled:", "sled:?layout=kv", "memory:", "strict:", "postgres://USER@HOST/DB""#,
+            r#"one of "sled:", "sled:?layout=kv", "memory:", "strict:", "postgres://...", "s3://...""#,
         ),
         (
             "store",
             "strict:?uncertain=",
-            r#"one of "sled:", "sled:?layout=kv", "memory:", "strict:", "postgres://USER@HOST/DB""#,
+            r#"one of "sled:", "sled:?layout=kv", "memory:", "strict:", "postgres://...", "s3://...""#,
         ),
         ("queued.max.request.bytes", "1000", "-1 or at least 1048576"),
         ("admin.listen", "9644", "HOST:PORT with a resolvable host"),

@@ -9,6 +9,8 @@ pub mod memory;
 #[cfg(feature = "postgres")]
 pub mod postgres;
 pub mod remote;
+#[cfg(feature = "s3")]
+pub mod s3;
 pub mod server;
 mod shards;
 pub mod strict;

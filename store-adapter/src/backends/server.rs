@@ -5,6 +5,8 @@ use std::fmt;
 #[cfg(feature = "postgres")]
 use super::postgres::{Postgres, PostgresConfig};
 use super::remote::RemoteStore;
+#[cfg(feature = "s3")]
+use super::s3::{S3, S3Config};
 use crate::runtime::Env;
 use crate::store::StoreError;
 
@@ -15,6 +17,9 @@ pub enum Server {
     /// A schema of a PostgreSQL database.
     #[cfg(feature = "postgres")]
     Postgres(Box<PostgresConfig>),
+    /// A prefix of an S3 bucket.
+    #[cfg(feature = "s3")]
+    S3(Box<S3Config>),
 }
 
 impl Server {
@@ -23,6 +28,8 @@ impl Server {
         match *self {
             #[cfg(feature = "postgres")]
             Self::Postgres(_) => "postgres",
+            #[cfg(feature = "s3")]
+            Self::S3(_) => "s3",
         }
     }
 
@@ -35,6 +42,11 @@ impl Server {
                 env,
                 Postgres::new((**config).clone(), must_exist)?,
             )),
+            #[cfg(feature = "s3")]
+            Self::S3(ref config) => Ok(RemoteStore::new(
+                env.clone(),
+                S3::new(env, config, must_exist)?,
+            )),
         }
     }
 }
@@ -45,6 +57,8 @@ impl fmt::Display for Server {
         match *self {
             #[cfg(feature = "postgres")]
             Self::Postgres(ref config) => config.fmt(f),
+            #[cfg(feature = "s3")]
+            Self::S3(ref config) => config.fmt(f),
         }
     }
 }

@@ -25,6 +25,7 @@ mod results;
 mod rows;
 mod stall;
 mod start;
+mod stores;
 mod subject;
 mod summary;
 mod table;
@@ -112,6 +113,15 @@ pub enum Tool {
         #[arg(long, default_value_t = 16)]
         partitions: i32,
     },
+    /// Measures the PostgreSQL and S3 stores beside plain requests to the same server.
+    Stores {
+        /// Only this one: postgres or s3.
+        #[arg(long)]
+        only: Option<String>,
+        /// Leave out what needs a broker.
+        #[arg(long)]
+        no_broker: bool,
+    },
     /// The load generator.
     Loadgen(Box<loadgen::Args>),
     /// A server that acknowledges at once and keeps nothing: what the client alone can do.
@@ -128,6 +138,10 @@ pub fn main(args: Args) -> Result<String> {
         Some(Tool::Cluster { ref gib }) => cluster::measure(&args, gib),
         Some(Tool::Console) => console::measure(&args),
         Some(Tool::Migration { mib, partitions }) => migration::measure(&args, mib, partitions),
+        Some(Tool::Stores {
+            ref only,
+            no_broker,
+        }) => stores::measure(&args, only.as_deref(), no_broker),
         Some(Tool::Loadgen(load)) => Ok(serde_json::to_string(&loadgen::run(&load)?)?),
         Some(Tool::NullServer { partitions }) => nullserver::serve(partitions),
         None => benchmark(&args),

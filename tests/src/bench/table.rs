@@ -15,7 +15,8 @@ impl Table {
     pub(super) fn add(&mut self, what: &str, mut values: Vec<f64>) -> Result<()> {
         values.sort_by(f64::total_cmp);
         let [low, median, high] = [0, values.len() / 2, values.len() - 1].map(|n| values[n]);
-        let row = format!("| {what} | {median:.1} [{low:.1} to {high:.1}] |");
+        let n = if high < 10.0 { 2 } else { 1 };
+        let row = format!("| {what} | {median:.n$} [{low:.n$} to {high:.n$}] |");
         progress(&row);
         Ok(writeln!(self.0, "{row}")?)
     }

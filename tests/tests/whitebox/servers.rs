@@ -69,10 +69,9 @@ impl Harness for OnServer {
 async fn conforms(product: Product) {
     let server = Server::start(product).unwrap();
     for point in points() {
-        let began = std::time::Instant::now();
+        println!("{point:?}");
         let harness = OnServer::new(server.url(point.name)).await;
         (point.run)(&harness).await;
-        println!("{point:?} took {:?}", began.elapsed());
     }
 }
 
@@ -210,6 +209,7 @@ macro_rules! on {
 }
 
 on!(postgres, Product::Postgres);
+on!(s3, Product::Minio);
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "stage stores: needs PostgreSQL"]

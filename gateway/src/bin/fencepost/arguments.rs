@@ -108,7 +108,8 @@ pub(super) struct Sources {
     #[arg(long, value_name = "N", allow_hyphen_values = true)]
     broker_id: Option<String>,
     /// Storage backend (store): sled: (journal files), sled:?layout=kv (records in sled),
-    /// postgres://USER@HOST/DB, memory: (not persistent) or strict: (for tests) [default: sled:]
+    /// postgres://USER@HOST/DB, s3://BUCKET/PREFIX, memory: (not persistent) or strict: (for tests)
+    /// [default: sled:]
     #[arg(long, value_name = "URL")]
     store: Option<String>,
     /// Address of the HTTP admin API for health, metrics and transactions (admin.listen) [default:

@@ -140,3 +140,15 @@ fn librdkafka_on_postgres() -> anyhow::Result<()> {
 fn three_brokers_on_postgres_for_ten_minutes() -> anyhow::Result<()> {
     three_brokers_on(Product::Postgres)
 }
+
+#[test]
+#[ignore = "stage servers: needs MinIO and librdkafka"]
+fn librdkafka_on_s3() -> anyhow::Result<()> {
+    briefly_on(Product::Minio)
+}
+
+#[test]
+#[ignore = "stage cluster: takes ten minutes"]
+fn three_brokers_on_s3_for_ten_minutes() -> anyhow::Result<()> {
+    three_brokers_on(Product::Minio)
+}

@@ -9,5 +9,6 @@ mod install;
 mod kit_on_kafka;
 mod manual;
 mod released_data;
+mod servers;
 mod space;
 mod tidy;

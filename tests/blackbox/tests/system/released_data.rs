@@ -1,6 +1,7 @@
 //! Data directories that released versions wrote open whole. `tests/fixtures/write.py` has their
 //! contents.
 
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
@@ -8,18 +9,23 @@ use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::http;
 use blackbox::process::repository;
 use blackbox::raw::{RawClient, fetch, group, txn};
+use blackbox::servers::{Product, Server, credentials};
 use blackbox::wallclock::poll_until;
 use tempfile::TempDir;
+
+fn unpack(archive: &str, dir: &Path) {
+    std::fs::create_dir(dir).unwrap();
+    let mut tar = Command::new("tar");
+    tar.arg("-xzf");
+    tar.arg(repository().join("tests/fixtures").join(archive));
+    assert!(tar.current_dir(dir).status().unwrap().success());
+}
 
 /// Starts the current binary on an unpacked archive.
 fn open(archive: &str, store: &str) -> (Gateway, TempDir) {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
-    std::fs::create_dir(&data).unwrap();
-    let mut tar = Command::new("tar");
-    tar.arg("-xzf");
-    tar.arg(repository().join("tests/fixtures").join(archive));
-    assert!(tar.current_dir(&data).status().unwrap().success());
+    unpack(archive, &data);
     // The archives age, and nothing in them may expire.
     let keys = [
         "offsets.retention.minutes",
@@ -28,6 +34,7 @@ fn open(archive: &str, store: &str) -> (Gateway, TempDir) {
     let options = GatewayOptions {
         overrides: keys.map(|key| format!("{key}={}", i32::MAX)).into(),
         args: vec!["--store".to_owned(), store.to_owned()],
+        env: credentials(),
         ..GatewayOptions::default()
     };
     (Gateway::start(&data, &options).unwrap(), dir)
@@ -117,4 +124,37 @@ async fn a_released_volume_grows_into_a_cluster() {
 #[tokio::test]
 async fn volume_format_2() {
     opens_whole("volume-2/journal.tar.gz", "sled:").await;
+}
+
+#[tokio::test]
+#[ignore = "stage servers: needs PostgreSQL"]
+async fn postgres_format_1() {
+    let server = Server::start(Product::Postgres).unwrap();
+    unpack("postgres-1/store.tar.gz", &server.path("dump"));
+    let mut restore = server.client("psql");
+    restore.args(["-Xq", "-v", "ON_ERROR_STOP=1", "-f"]);
+    let restored = restore.arg(server.path("dump/store.sql")).output().unwrap();
+    assert!(restored.status.success(), "{restored:?}");
+    opens_whole("postgres-1/volume.tar.gz", &server.url("fixture")).await;
+    let values = "SELECT convert_from(value, 'UTF8') FROM fixture.records('prices', 0)";
+    assert_eq!(server.sql(values).unwrap(), "2\n3\n4");
+}
+
+#[tokio::test]
+#[ignore = "stage servers: needs MinIO"]
+async fn s3_format_1() {
+    let server = Server::start(Product::Minio).unwrap();
+    let dump = server.path("dump");
+    unpack("s3-1/store.tar.gz", &dump);
+    let mut find = Command::new("find");
+    let files = find
+        .arg(&dump)
+        .args(["-type", "f", "-printf", "%P\n"])
+        .output()
+        .unwrap();
+    for name in String::from_utf8(files.stdout).unwrap().lines() {
+        let upload = ["-T", &*dump.join(name).display().to_string()];
+        server.curl(&format!("fixture/{name}"), &upload).unwrap();
+    }
+    opens_whole("s3-1/volume.tar.gz", &server.url("fixture")).await;
 }

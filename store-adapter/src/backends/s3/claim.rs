@@ -1,0 +1,82 @@
+//! Loads a shard, and takes it over.
+//!
+//! Each claim and round creates the object with the next sequence number, so a claim blocks the
+//! previous owner's next round. A deleted name could be created again, which two rules make safe:
+//! claims are never deleted, and a claim counts only if no newer checkpoint has appeared by then.
+
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+
+use super::dir::{CHECKPOINT, CONCURRENCY, Dir, LOG, corrupt};
+use super::format::{Id, Index, Position};
+use super::state::State;
+use crate::remote::Claim;
+use crate::store::StoreError;
+
+impl Dir {
+    /// The state of the shard, after `claim` if there is one.
+    pub(super) async fn load(&self, claim: Option<Claim>) -> Result<State, StoreError> {
+        let newest = async || Ok(self.list(CHECKPOINT, None).await?.into_iter().max());
+        let mut checkpoint = newest().await?;
+        loop {
+            let outcome = self.load_from(checkpoint, claim).await;
+            // The owner that wrote a newer checkpoint may have deleted what was read, or needed.
+            let newer = newest().await?;
+            if std::mem::replace(&mut checkpoint, newer) == newer {
+                return outcome;
+            }
+        }
+    }
+
+    async fn existing(&self, kind: &str, id: Id) -> Result<Index, StoreError> {
+        let missing = || corrupt(self.path(kind, id), "the object is missing");
+        self.index(kind, id).await?.ok_or_else(missing)
+    }
+
+    fn replay(&self, state: &mut State, index: Index) -> Result<(), StoreError> {
+        let path = self.path(LOG, Id(state.sequence + 1, 0));
+        let astray = || corrupt(path, "it does not follow the previous round");
+        state.apply(index).then_some(()).ok_or_else(astray)
+    }
+
+    async fn load_from(
+        &self,
+        checkpoint: Option<Id>,
+        claim: Option<Claim>,
+    ) -> Result<State, StoreError> {
+        let mut state = match checkpoint {
+            Some(id) => State::from_checkpoint(id, self.existing(CHECKPOINT, id).await?),
+            None => State::default(),
+        };
+        let sequences = state.sequence + 1..=self.last_sequence(state.sequence).await?;
+        let indexes = stream::iter(sequences).map(|sequence| self.existing(LOG, Id(sequence, 0)));
+        let mut indexes = indexes.buffered(CONCURRENCY);
+        while let Some(index) = indexes.try_next().await? {
+            self.replay(&mut state, index)?;
+        }
+        while let Some(claim) = claim.filter(|it| it.token != state.position.token) {
+            let (owner, token) = ((claim.owner.assignment, claim.owner.instance), claim.token);
+            if state.position.owner > owner {
+                return Err(StoreError::Fenced);
+            }
+            let id = Id(state.sequence + 1, 0);
+            let own = Index {
+                position: Position {
+                    owner,
+                    token,
+                    ..state.position
+                },
+                ..Index::default()
+            };
+            let is_created = self.create(LOG, id, own.write(Vec::new())).await?;
+            // A conflict with a write in progress leaves the name free.
+            if let Some(index) = if is_created {
+                Some(own)
+            } else {
+                self.index(LOG, id).await?
+            } {
+                self.replay(&mut state, index)?;
+            }
+        }
+        Ok(state)
+    }
+}

@@ -1,0 +1,163 @@
+//! The URL of an S3 store, and its credentials.
+
+use std::fmt;
+use std::time::Duration;
+
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, S3ConditionalPut};
+use object_store::path::Path;
+use object_store::{ClientConfigKey, RetryConfig};
+use percent_encoding::percent_decode_str;
+
+/// How an S3 store is reached. `Display` and `Debug` leave out the credentials.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct S3Config {
+    pub(super) builder: AmazonS3Builder,
+    pub(super) prefix: Path,
+    pub(super) interval: Duration,
+    /// The bucket, the prefix and the endpoint.
+    place: String,
+}
+
+impl fmt::Display for S3Config {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.place)
+    }
+}
+
+impl fmt::Debug for S3Config {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+/// Two configs are equal if they name the same store.
+impl PartialEq for S3Config {
+    fn eq(&self, other: &Self) -> bool {
+        self.place == other.place
+    }
+}
+
+impl Eq for S3Config {}
+
+/// Without one of these sets of variables, the library would query the instance metadata service.
+fn has_credentials(builder: &AmazonS3Builder) -> bool {
+    let sets: [&[Key]; 4] = [
+        &[Key::AccessKeyId, Key::SecretAccessKey],
+        &[Key::WebIdentityTokenFile, Key::RoleArn],
+        &[Key::ContainerCredentialsRelativeUri],
+        &[
+            Key::ContainerCredentialsFullUri,
+            Key::ContainerAuthorizationTokenFile,
+        ],
+    ];
+    let is_set = |key| builder.get_config_value(key).is_some();
+    sets.into_iter().any(|set| set.iter().all(is_set))
+}
+
+/// The library panics on a URL or a header that it cannot send.
+fn check_sendable(builder: &AmazonS3Builder, endpoint: Option<&str>) -> Result<(), String> {
+    let is_url = |text: &str| {
+        let url = reqwest::Url::parse(text)
+            .ok()
+            .filter(|url| url.query().is_none());
+        let is_http = text.starts_with("http://") || text.starts_with("https://");
+        is_http
+            && url.is_some()
+            && text
+                .bytes()
+                .all(|it| it.is_ascii_graphic() && !b"@<>`".contains(&it))
+    };
+    if !endpoint.is_none_or(is_url) {
+        return Err("endpoint is http://HOST:PORT or https://HOST:PORT".into());
+    }
+    let all = |key, is: fn(u8) -> bool| {
+        builder
+            .get_config_value(&key)
+            .is_none_or(|it| it.bytes().all(is))
+    };
+    if !all(Key::Region, |it| {
+        it.is_ascii_alphanumeric() || b"-_".contains(&it)
+    }) {
+        return Err("region has only letters, digits and hyphens".into());
+    }
+    if ![Key::AccessKeyId, Key::Token]
+        .into_iter()
+        .all(|key| all(key, |it| it.is_ascii_graphic()))
+    {
+        return Err("AWS_ACCESS_KEY_ID and AWS_SESSION_TOKEN have only printable ASCII".into());
+    }
+    Ok(())
+}
+
+impl S3Config {
+    /// Parses `s3://BUCKET/PREFIX?NAME=VALUE&...`. `variables` is the environment, of which the
+    /// `AWS_*` variables count.
+    ///
+    /// The error completes "a URL for which", and repeats no value.
+    pub fn parse(
+        url: &str,
+        variables: impl IntoIterator<Item = (String, String)>,
+    ) -> Result<Self, String> {
+        let (base, query) = url.split_once('?').unwrap_or((url, ""));
+        let malformed = "the parts are s3://BUCKET/PREFIX";
+        let path = base.strip_prefix("s3://").ok_or(malformed)?;
+        let (bucket, prefix) = path.split_once('/').unwrap_or((path, ""));
+        let is_plain = |it: u8| it.is_ascii_alphanumeric() || b"-._".contains(&it);
+        if !bucket.starts_with(char::is_alphanumeric) || !bucket.bytes().all(is_plain) {
+            return Err(malformed.into());
+        }
+        let prefix = Path::from_url_path(prefix).map_err(|_| malformed)?;
+        let mut builder = AmazonS3Builder::new();
+        for (name, value) in variables {
+            let key = name
+                .starts_with("AWS_")
+                .then(|| name.to_ascii_lowercase().parse().ok());
+            if let Some(key) = key.flatten().filter(|_| !value.trim().is_empty()) {
+                builder = builder.with_config(key, value.trim());
+            }
+        }
+        let (mut interval, mut asks_instance) = (100, false);
+        for pair in query.split('&').filter(|it| !it.is_empty()) {
+            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+            match (name, &*percent_decode_str(value).decode_utf8_lossy()) {
+                ("region", region) => builder = builder.with_region(region),
+                ("endpoint", url) => builder = builder.with_config(Key::S3Endpoint, url),
+                ("credentials", "instance") => asks_instance = true,
+                ("interval_ms", ms) => {
+                    let ms = ms.parse().ok().filter(|ms| *ms <= 5000);
+                    interval = ms.ok_or("interval_ms is from 0 to 5000")?;
+                }
+                _ => {
+                    let known = "region, endpoint, interval_ms and credentials=instance";
+                    return Err(format!("the only parameters are {known}"));
+                }
+            }
+        }
+        let endpoint = builder.get_config_value(&Key::S3Endpoint);
+        let endpoint = endpoint.or_else(|| builder.get_config_value(&Key::Endpoint));
+        check_sendable(&builder, endpoint.as_deref())?;
+        if !asks_instance && !has_credentials(&builder) {
+            let variables = "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY";
+            return Err(format!(
+                "{variables} are set, or that has credentials=instance"
+            ));
+        }
+        let retry = RetryConfig {
+            max_retries: 2,
+            retry_timeout: Duration::from_secs(5),
+            ..RetryConfig::default()
+        };
+        let builder = builder.with_bucket_name(bucket).with_retry(retry);
+        let builder = builder.with_conditional_put(S3ConditionalPut::ETagMatch);
+        let endpoint = endpoint
+            .map(|it| format!("?endpoint={it}"))
+            .unwrap_or_default();
+        Ok(Self {
+            builder: builder.with_config(Key::Client(ClientConfigKey::AllowHttp), "true"),
+            place: format!("s3://{bucket}/{prefix}{endpoint}"),
+            prefix,
+            interval: Duration::from_millis(interval),
+        })
+    }
+}

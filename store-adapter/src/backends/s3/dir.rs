@@ -1,0 +1,145 @@
+//! The objects of one shard.
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use object_store::GetRange;
+use quick_cache::Weighter;
+
+use super::format::{Id, Index, Run, read_run};
+use super::objects::Objects;
+use crate::ids::ShardId;
+use crate::remote::Row;
+use crate::store::StoreError;
+
+/// Objects are read and cached in aligned blocks, so that small runs share a request.
+const BLOCK_BYTES: u64 = 1 << 20;
+const CACHE_BYTES: u64 = 128 << 20;
+/// Most indexes fit into this much.
+const INDEX_BYTES: usize = 64 << 10;
+/// Requests that one read, replay or copy has in flight.
+pub(super) const CONCURRENCY: usize = 16;
+
+pub(super) const LOG: &str = "log";
+pub(super) const SEGMENT: &str = "segment";
+pub(super) const CHECKPOINT: &str = "checkpoint";
+
+type Block = (ShardId, Id, u64);
+
+#[derive(Debug, Clone)]
+pub(super) struct ByLength;
+
+impl Weighter<Block, Bytes> for ByLength {
+    fn weight(&self, _: &Block, bytes: &Bytes) -> u64 {
+        bytes.len() as u64 + 256
+    }
+}
+
+pub(super) type Cache = quick_cache::sync::Cache<Block, Bytes, ByLength>;
+
+pub(super) fn cache() -> Cache {
+    Cache::with_weighter(128, CACHE_BYTES, ByLength)
+}
+
+#[derive(Debug)]
+pub(super) struct Dir {
+    pub(super) objects: Arc<dyn Objects>,
+    pub(super) cache: Arc<Cache>,
+    pub(super) shard: ShardId,
+}
+
+impl Dir {
+    pub(super) fn path(&self, kind: &str, id: Id) -> String {
+        format!("shard-{}/{kind}/{}", self.shard.0, id.name())
+    }
+
+    /// Of a round or a segment.
+    pub(super) fn data_path(&self, id: Id) -> String {
+        self.path(if id.is_round() { LOG } else { SEGMENT }, id)
+    }
+
+    pub(super) async fn create(
+        &self,
+        kind: &str,
+        id: Id,
+        bytes: Bytes,
+    ) -> Result<bool, StoreError> {
+        self.objects.create(self.path(kind, id), bytes).await
+    }
+
+    pub(super) async fn list(&self, kind: &str, after: Option<Id>) -> Result<Vec<Id>, StoreError> {
+        let dir = format!("shard-{}/{kind}", self.shard.0);
+        let names = self
+            .objects
+            .list(dir, after.map(Id::name).unwrap_or_default())
+            .await?;
+        Ok(names.iter().filter_map(|name| Id::parse(name)).collect())
+    }
+
+    /// The sequence number of the last claim or round, which is at least `known`.
+    pub(super) async fn last_sequence(&self, known: u64) -> Result<u64, StoreError> {
+        let later = self.list(LOG, Some(Id(known, 0))).await?;
+        Ok(later.iter().map(|id| id.0).fold(known, u64::max))
+    }
+
+    /// `None` if there is no such object.
+    pub(super) async fn index(&self, kind: &str, id: Id) -> Result<Option<Index>, StoreError> {
+        let get = |len: usize| {
+            self.objects
+                .get(self.path(kind, id), GetRange::Suffix(len as u64))
+        };
+        let mut end = get(INDEX_BYTES).await?;
+        if let Some(len) = end
+            .as_deref()
+            .and_then(Index::len_in)
+            .filter(|it| *it > INDEX_BYTES)
+        {
+            end = get(len).await?;
+        }
+        let corrupt = || corrupt(self.path(kind, id), "its index is corrupt");
+        end.map(|end| Index::read(&end).ok_or_else(corrupt))
+            .transpose()
+    }
+
+    pub(super) async fn rows(&self, run: Run) -> Result<Vec<Row>, StoreError> {
+        let (path, end) = (self.data_path(run.object), run.at + run.len);
+        let starts = (run.at - run.at % BLOCK_BYTES..end).step_by(1 << BLOCK_BYTES.ilog2());
+        let blocks = starts.clone().map(async |start| {
+            let get = async {
+                let block = self
+                    .objects
+                    .get(path.clone(), (start..start + BLOCK_BYTES).into());
+                block
+                    .await?
+                    .ok_or_else(|| corrupt(path.clone(), "the object is missing"))
+            };
+            let block = self
+                .cache
+                .get_or_insert_async(&(self.shard, run.object, start), get)
+                .await?;
+            let within = |at: u64| {
+                usize::try_from(at.saturating_sub(start)).map_or(0, |it| it.min(block.len()))
+            };
+            Ok::<_, StoreError>(block.slice(within(run.at)..within(end)))
+        });
+        // A copy, so that a row does not keep a block alive.
+        let mut data = BytesMut::with_capacity(usize::try_from(run.len).unwrap_or(0));
+        for block in futures_util::future::try_join_all(blocks).await? {
+            data.extend_from_slice(&block);
+        }
+        read_run(&run, data.freeze()).ok_or_else(|| {
+            for start in starts {
+                self.cache.remove(&(self.shard, run.object, start));
+            }
+            corrupt(
+                path,
+                &format!("the checksum of bytes {} to {end} does not match", run.at),
+            )
+        })
+    }
+}
+
+pub(super) fn corrupt(path: String, why: &str) -> StoreError {
+    let why = why.to_owned();
+    StoreError::Corrupt { path, why }
+}

@@ -1,0 +1,259 @@
+//! Format 1: the names and contents of objects. `docs/s3.md` describes it.
+
+use bytes::{Buf as _, BufMut as _, Bytes};
+use serde::{Deserialize, Serialize, Serializer};
+use uuid::Uuid;
+
+use crate::ids::{LeaderEpoch, LogId};
+use crate::remote::{Head, Row};
+use crate::store::{Bounds, Piece};
+
+pub(super) const FORMAT: i32 = 1;
+/// A run takes rows while they fit into this many bytes.
+const RUN_BYTES: usize = 1 << 20;
+const ROW_HEADER_LEN: usize = 40;
+/// The length and the checksum of the JSON before it.
+pub(super) const TRAILER_LEN: usize = 8;
+
+/// `format.json`.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Identity {
+    pub(super) version: i32,
+    #[serde(default)]
+    pub(super) cluster_id: String,
+}
+
+/// An object of a shard: a sequence number, and 0 for the claim or round that has it. Segments and
+/// checkpoints have the sequence number at which they were begun, and a counter from 1.
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+pub(super) struct Id(pub(super) u64, pub(super) u64);
+
+impl Id {
+    pub(super) fn name(self) -> String {
+        match self {
+            Self(sequence, 0) => format!("{sequence:020}"),
+            Self(sequence, counter) => format!("{sequence:020}-{counter}"),
+        }
+    }
+
+    pub(super) fn parse(name: &str) -> Option<Self> {
+        let (sequence, counter) = name.split_once('-').unwrap_or((name, "0"));
+        Some(Self(sequence.parse().ok()?, counter.parse().ok()?)).filter(|id| id.name() == name)
+    }
+
+    pub(super) fn is_round(self) -> bool {
+        self.1 == 0
+    }
+}
+
+/// Consecutive rows of a log within an object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+pub(super) struct Run {
+    /// Only its rows with keys from `first` to `last` count.
+    pub(super) first: i64,
+    pub(super) last: i64,
+    /// Of its batches, or 0 once compaction has replaced some of them.
+    pub(super) bytes: u64,
+    pub(super) object: Id,
+    pub(super) at: u64,
+    pub(super) len: u64,
+    pub(super) crc: u32,
+}
+
+/// As an array, because a checkpoint has many.
+impl Serialize for Run {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        (
+            self.first,
+            self.last,
+            self.bytes,
+            self.object,
+            self.at,
+            self.len,
+            self.crc,
+        )
+            .serialize(serializer)
+    }
+}
+
+/// Appends rows to the data of an object.
+pub(super) fn write_runs(object: Id, data: &mut Vec<u8>, mut rows: &[Row]) -> Vec<Run> {
+    let mut runs = Vec::new();
+    while let Some(first) = rows.first() {
+        let (at, mut last, mut bytes) = (data.len(), 0, 0);
+        while let Some((row, rest)) = rows.split_first()
+            && (data.len() == at || data.len() - at + ROW_HEADER_LEN + row.bytes.len() <= RUN_BYTES)
+        {
+            let Piece {
+                base,
+                max_timestamp,
+                ..
+            } = row.piece;
+            (rows, last, bytes) = (rest, row.piece.last, bytes + row.piece.bytes);
+            for number in [base, last, max_timestamp, row.append_ms] {
+                data.put_i64(number);
+            }
+            data.put_u64(row.piece.bytes);
+            data.put_slice(&row.bytes);
+        }
+        runs.push(Run {
+            first: first.piece.last,
+            last,
+            bytes,
+            object,
+            at: at as u64,
+            len: (data.len() - at) as u64,
+            crc: crc32c::crc32c(&data[at..]),
+        });
+    }
+    runs
+}
+
+/// Room for these rows and a small index.
+pub(super) fn buffer_for<'a>(rows: impl Iterator<Item = &'a Row>) -> Vec<u8> {
+    Vec::with_capacity(
+        rows.map(|row| ROW_HEADER_LEN + row.bytes.len())
+            .sum::<usize>()
+            + (16 << 10),
+    )
+}
+
+/// The rows that count, or `None` if the bytes are corrupt.
+pub(super) fn read_run(run: &Run, mut data: Bytes) -> Option<Vec<Row>> {
+    if crc32c::crc32c(&data) != run.crc {
+        return None;
+    }
+    let mut rows = Vec::new();
+    while data.len() >= ROW_HEADER_LEN {
+        let [base, last, max_timestamp, append_ms] = [(); 4].map(|()| data.get_i64());
+        let bytes = data.get_u64();
+        let batch = data.split_to(usize::try_from(bytes).ok().filter(|it| *it <= data.len())?);
+        if (run.first..=run.last).contains(&last) {
+            rows.push(Row::new(
+                Piece {
+                    base,
+                    last,
+                    bytes,
+                    max_timestamp,
+                },
+                append_ms,
+                batch,
+            ));
+        }
+    }
+    Some(rows)
+}
+
+/// First offset, last offset, bytes and largest timestamp.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Part(pub(super) i64, pub(super) i64, u64, i64);
+
+impl From<&Piece> for Part {
+    fn from(piece: &Piece) -> Self {
+        Self(piece.base, piece.last, piece.bytes, piece.max_timestamp)
+    }
+}
+
+/// A log in a checkpoint, or its change in a round.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Log {
+    pub(super) number: i64,
+    topic_id: Uuid,
+    partition: u32,
+    topic: String,
+    epoch: Option<u32>,
+    last_epoch: Option<u32>,
+    pub(super) start: i64,
+    end: i64,
+    pub(super) deleted: bool,
+    pub(super) cleared: Option<(i64, i64)>,
+    pub(super) parts: Vec<Part>,
+    pub(super) runs: Vec<Run>,
+}
+
+impl Log {
+    pub(super) fn new(head: &Head) -> Self {
+        Self {
+            number: head.number,
+            topic_id: head.id.topic,
+            partition: head.id.partition,
+            topic: head.name.clone(),
+            epoch: head.epoch.map(|it| it.0),
+            last_epoch: head.last_epoch.map(|it| it.0),
+            start: head.bounds.start,
+            end: head.bounds.end,
+            deleted: head.is_deleted,
+            cleared: None,
+            parts: Vec::new(),
+            runs: Vec::new(),
+        }
+    }
+
+    pub(super) fn summary(&self) -> (Head, Vec<Piece>) {
+        let (topic, partition, start, end) = (self.topic_id, self.partition, self.start, self.end);
+        let head = Head {
+            epoch: self.epoch.map(LeaderEpoch),
+            last_epoch: self.last_epoch.map(LeaderEpoch),
+            bounds: Bounds { start, end },
+            ..Head::new(self.number, LogId { topic, partition }, self.topic.clone())
+        };
+        let piece = |&Part(base, last, bytes, max_timestamp)| Piece {
+            base,
+            last,
+            bytes,
+            max_timestamp,
+        };
+        (head, self.parts.iter().map(piece).collect())
+    }
+}
+
+/// Who writes a shard, and the number of its last round.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Position {
+    pub(super) owner: (u32, u64),
+    pub(super) token: Uuid,
+    pub(super) round: i64,
+}
+
+/// The index of a claim, a round or a checkpoint. A claim has a new token and no logs.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct Index {
+    pub(super) position: Position,
+    pub(super) logs: Vec<Log>,
+    /// In a checkpoint: the sequence numbers of all claims.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) claims: Vec<u64>,
+    /// In a checkpoint: the objects that it refers to, with the length of their data.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) objects: Vec<(Id, u64)>,
+}
+
+impl Index {
+    /// The object that has this index after `data`.
+    pub(super) fn write(&self, mut data: Vec<u8>) -> Bytes {
+        let at = data.len();
+        // Neither a vector nor these types can fail.
+        serde_json::to_writer(&mut data, self).unwrap_or_default();
+        let crc = crc32c::crc32c(&data[at..]);
+        data.put_u32(u32::try_from(data.len() - at).unwrap_or(u32::MAX));
+        data.put_u32(crc);
+        data.into()
+    }
+
+    /// How much of the end of an object its index takes.
+    pub(super) fn len_in(end: &[u8]) -> Option<usize> {
+        let mut trailer = &end.last_chunk::<TRAILER_LEN>()?[..];
+        Some(trailer.get_u32() as usize + TRAILER_LEN)
+    }
+
+    /// `None` if it is corrupt.
+    pub(super) fn read(end: &[u8]) -> Option<Self> {
+        let json = end.get(end.len().checked_sub(Self::len_in(end)?)?..end.len() - TRAILER_LEN)?;
+        let is_intact = crc32c::crc32c(json) == u32::from_be_bytes(*end.last_chunk()?);
+        serde_json::from_slice(json).ok().filter(|_| is_intact)
+    }
+}

@@ -1,0 +1,216 @@
+//! The S3 store: an [`Engine`] whose rounds are objects, fenced by conditional PUT.
+//!
+//! `format` has the objects, and `state` the map of them that memory holds. `claim` loads it,
+//! `shard` commits and reads, and `sweep` frees space.
+
+mod claim;
+mod config;
+mod dir;
+mod format;
+mod objects;
+mod shard;
+mod state;
+mod sweep;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+
+pub use self::config::S3Config;
+use self::dir::{Cache, Dir};
+use self::format::{FORMAT, Identity};
+use self::objects::{Bucket, Objects};
+use self::shard::Shard;
+use crate::ids::ShardId;
+use crate::remote::{Claim, Engine, Logs, Round, Row, Span, check_identity, not_found};
+use crate::runtime::Env;
+use crate::store::{Requests, StoreError, StoreFuture};
+
+const IDENTITY: &str = "format.json";
+/// How often a broker checks that the server responds.
+const PROBE_INTERVAL: Duration = Duration::from_secs(30);
+/// Shards that are swept at a time. Each may hold two copies of a segment.
+const SWEEPS_MAX: usize = 2;
+
+/// Keeps logs under a prefix of a bucket.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct S3 {
+    env: Env,
+    config: S3Config,
+    must_exist: bool,
+    objects: Arc<dyn Objects>,
+    requests: Arc<Requests>,
+    cache: Arc<Cache>,
+    shards: Mutex<BTreeMap<ShardId, Arc<Shard>>>,
+    sweeps: Semaphore,
+    next_probe: Mutex<Duration>,
+}
+
+impl S3 {
+    /// See [`crate::server::Server::store`].
+    pub fn new(env: Env, config: &S3Config, must_exist: bool) -> Result<Self, StoreError> {
+        let requests = Arc::default();
+        let bucket = Bucket::new(config, Arc::clone(&env.clock), Arc::clone(&requests))?;
+        Ok(Self {
+            must_exist,
+            requests,
+            ..Self::on(env, config, Arc::new(bucket))
+        })
+    }
+
+    fn on(env: Env, config: &S3Config, objects: Arc<dyn Objects>) -> Self {
+        Self {
+            env,
+            config: config.clone(),
+            must_exist: false,
+            objects,
+            requests: Arc::default(),
+            cache: Arc::new(dir::cache()),
+            shards: Mutex::default(),
+            sweeps: Semaphore::new(SWEEPS_MAX),
+            next_probe: Mutex::default(),
+        }
+    }
+
+    fn shard(&self, id: ShardId) -> Result<Arc<Shard>, StoreError> {
+        self.shards
+            .lock()
+            .get(&id)
+            .cloned()
+            .ok_or(StoreError::Fenced)
+    }
+
+    async fn load(&self, shard: ShardId, claim: Option<Claim>) -> Result<(i64, Logs), StoreError> {
+        let (objects, cache) = (Arc::clone(&self.objects), Arc::clone(&self.cache));
+        let dir = Dir {
+            objects,
+            cache,
+            shard,
+        };
+        let state = dir.load(claim).await?;
+        let loaded = (state.position.round, state.logs());
+        self.shards
+            .lock()
+            .insert(shard, Arc::new(Shard::new(dir, state)));
+        Ok(loaded)
+    }
+
+    async fn identity(&self) -> Result<Option<Identity>, StoreError> {
+        let bytes = self
+            .objects
+            .get(IDENTITY.to_owned(), (0..4096).into())
+            .await?;
+        let parse = |bytes: bytes::Bytes| serde_json::from_slice(&bytes);
+        let foreign = |_| format!("{} has a {IDENTITY} that is not Fencepost's", self.config);
+        bytes
+            .map(parse)
+            .transpose()
+            .map_err(foreign)
+            .map_err(StoreError::Offline)
+    }
+
+    fn check(&self, found: Option<Identity>, cluster_id: &str) -> Result<(), StoreError> {
+        let found = found.ok_or_else(|| not_found(&self.config))?;
+        check_identity(
+            &self.config,
+            (found.version, FORMAT),
+            (&found.cluster_id, cluster_id),
+        )
+    }
+
+    /// Tries every kind of request that the store needs.
+    async fn probe(&self) -> Result<(), StoreError> {
+        let name = format!("probe/{}", self.env.uuid());
+        let create = || self.objects.create(name.clone(), "probe".into());
+        create().await?;
+        let is_overwritten = create().await?;
+        self.objects.list("probe".to_owned(), String::new()).await?;
+        self.objects.delete(vec![name.clone()]).await?;
+        if is_overwritten {
+            return Err(StoreError::Offline(format!(
+                "{} ignores conditional PUT (If-None-Match), which fencing needs",
+                self.config
+            )));
+        }
+        Ok(())
+    }
+}
+
+impl Engine for S3 {
+    fn attach<'a>(&'a self, cluster_id: &'a str) -> StoreFuture<'a, ()> {
+        Box::pin(async move {
+            let found = self.identity().await?;
+            if found.is_some() || self.must_exist {
+                self.check(found, cluster_id)?;
+                return self.probe().await;
+            }
+            self.probe().await?;
+            let own = Identity {
+                version: FORMAT,
+                cluster_id: cluster_id.to_owned(),
+            };
+            let own = serde_json::to_vec(&own).unwrap_or_default();
+            self.objects.create(IDENTITY.to_owned(), own.into()).await?;
+            self.check(self.identity().await?, cluster_id)
+        })
+    }
+
+    fn inspect<'a>(&'a self, cluster_id: &'a str) -> StoreFuture<'a, Vec<(ShardId, Logs)>> {
+        Box::pin(async move {
+            self.check(self.identity().await?, cluster_id)?;
+            let mut shards = BTreeMap::new();
+            for dir in self.objects.dirs().await? {
+                if let Some(Ok(id)) = dir.strip_prefix("shard-").map(str::parse) {
+                    shards.insert(ShardId(id), self.load(ShardId(id), None).await?.1);
+                }
+            }
+            Ok(shards.into_iter().collect())
+        })
+    }
+
+    fn claim(&self, claim: Claim) -> StoreFuture<'_, (i64, Logs)> {
+        Box::pin(self.load(claim.shard, Some(claim)))
+    }
+
+    fn release(&self, claim: Claim) {
+        self.shards.lock().remove(&claim.shard);
+    }
+
+    fn commit<'a>(&'a self, round: &'a Round) -> StoreFuture<'a, ()> {
+        Box::pin(async move { self.shard(round.claim.shard)?.commit(round).await })
+    }
+
+    fn fetch(&self, span: Span) -> StoreFuture<'_, Vec<Row>> {
+        Box::pin(async move { self.shard(span.shard)?.fetch(span).await })
+    }
+
+    fn sweep(&self, shard: ShardId) -> StoreFuture<'_, bool> {
+        Box::pin(async move {
+            let (shard, now) = (self.shard(shard)?, self.env.clock.monotonic());
+            shard.failure.lock().clone().map_or(Ok(()), Err)?;
+            let is_due = now >= *self.next_probe.lock();
+            if is_due {
+                self.identity()
+                    .await?
+                    .ok_or_else(|| not_found(&self.config))?;
+                *self.next_probe.lock() = now + PROBE_INTERVAL;
+            }
+            let _place = self.sweeps.acquire().await;
+            shard.sweep().await
+        })
+    }
+
+    fn interval(&self) -> Duration {
+        self.config.interval
+    }
+
+    fn requests(&self) -> Option<&Requests> {
+        Some(&self.requests)
+    }
+}

@@ -1,0 +1,110 @@
+//! A loaded shard: its rounds and its reads.
+
+use futures_util::{StreamExt as _, stream};
+use parking_lot::Mutex;
+
+use super::dir::{CONCURRENCY, Dir, LOG};
+use super::format::{Id, Index, Log, Position, buffer_for, write_runs};
+use super::state::State;
+use crate::remote::{Round, Row, Span};
+use crate::store::StoreError;
+
+#[derive(Debug)]
+pub(super) struct Shard {
+    pub(super) dir: Dir,
+    pub(super) state: Mutex<State>,
+    /// Why the round in flight has failed so far.
+    pub(super) failure: Mutex<Option<StoreError>>,
+    /// Held during a sweep, which must not take another's new segment for garbage.
+    pub(super) sweeping: tokio::sync::Mutex<()>,
+}
+
+fn encode(round: &Round, id: Id, position: Position) -> (Index, Vec<u8>) {
+    let mut data = buffer_for(round.changes.iter().flat_map(|it| &it.rows));
+    let logs = round.changes.iter().map(|change| {
+        let mut log = Log::new(&change.head);
+        log.cleared = change
+            .cleared
+            .clone()
+            .map(std::ops::RangeInclusive::into_inner);
+        log.parts = change.parts.iter().map(Into::into).collect();
+        log.runs = write_runs(id, &mut data, &change.rows);
+        log
+    });
+    (
+        Index {
+            position,
+            logs: logs.collect(),
+            ..Index::default()
+        },
+        data,
+    )
+}
+
+impl Shard {
+    pub(super) fn new(dir: Dir, state: State) -> Self {
+        Self {
+            dir,
+            state: Mutex::new(state),
+            failure: Mutex::default(),
+            sweeping: tokio::sync::Mutex::default(),
+        }
+    }
+
+    pub(super) async fn commit(&self, round: &Round) -> Result<(), StoreError> {
+        let (last, id) = {
+            let state = self.state.lock();
+            (state.position, Id(state.sequence + 1, 0))
+        };
+        if last.token != round.claim.token {
+            return Err(StoreError::Fenced);
+        }
+        if last.round >= round.number {
+            return Ok(());
+        }
+        let position = Position {
+            round: round.number,
+            ..last
+        };
+        let (index, data) = encode(round, id, position);
+        let stored = match self.dir.create(LOG, id, index.write(data)).await {
+            Ok(true) => Ok(Some(position)),
+            // The name may be taken by an earlier attempt.
+            Ok(false) => self.dir.index(LOG, id).await.map(|it| Some(it?.position)),
+            Err(error) => Err(error),
+        };
+        *self.failure.lock() = stored.clone().err();
+        match stored {
+            Ok(Some(stored)) if stored == position => {
+                self.state.lock().apply(index);
+                Ok(())
+            }
+            Ok(Some(_)) => Err(StoreError::Fenced),
+            Ok(None) | Err(_) => Err(StoreError::Uncertain { fenced: false }),
+        }
+    }
+
+    pub(super) async fn fetch(&self, span: Span) -> Result<Vec<Row>, StoreError> {
+        'located: loop {
+            let (runs, mut rows) = (self.state.lock().select(&span), Vec::new());
+            let reads = stream::iter(runs.clone()).map(|run| self.dir.rows(run));
+            let mut reads = reads.buffered(CONCURRENCY);
+            while let Some(read) = reads.next().await {
+                match read {
+                    Ok(more) => rows.extend(
+                        more.into_iter()
+                            .filter(|it| span.keys.contains(&it.piece.last)),
+                    ),
+                    // A sweep has moved the run, and deleted its object.
+                    Err(_) if !self.state.lock().select(&span).starts_with(&runs) => {
+                        continue 'located;
+                    }
+                    // A consumer gets the batches before a corrupt run.
+                    Err(_) if !rows.is_empty() && span.max_bytes != u64::MAX => break,
+                    Err(error) => return Err(error),
+                }
+            }
+            return Ok(rows);
+        }
+    }
+}

@@ -1,0 +1,251 @@
+//! What a shard holds and where. Pure: it changes only by what is already stored.
+
+use std::collections::BTreeMap;
+use std::mem::take;
+
+use super::format::{Id, Index, Log, Position, Run};
+use crate::remote::{Logs, Span};
+
+/// Smaller runs are copied out of their rounds. Larger ones stay there, and are written once.
+const SMALL_BYTES: u64 = 256 << 10;
+/// So many consecutive small runs in segments are merged.
+const FRAGMENTS: usize = 16;
+const SEGMENT_BYTES: u64 = 16 << 20;
+/// A takeover replays about this many rounds at most.
+const CHECKPOINT_ROUNDS: u64 = 256;
+
+fn is_small(run: &Run) -> bool {
+    run.len < SMALL_BYTES
+}
+
+#[derive(Debug, Default)]
+pub(super) struct State {
+    pub(super) position: Position,
+    /// Of the last claim or round.
+    pub(super) sequence: u64,
+    logs: BTreeMap<i64, Log>,
+    pub(super) claims: Vec<u64>,
+    /// Rounds and segments, with the length of their data.
+    objects: BTreeMap<Id, u64>,
+    /// Objects that no checkpoint needs once the next one is stored.
+    pub(super) garbage: Vec<Id>,
+    counter: u64,
+    /// The sequence number and the length of the last checkpoint whose garbage was deleted.
+    collected: (u64, u64),
+    /// Bytes of runs that were dropped since then.
+    freed: u64,
+    /// Bytes of small runs that wait in rounds.
+    unpacked: u64,
+}
+
+/// Consecutive runs of a log, with the log's number.
+pub(super) type Stretch = (i64, Vec<Run>);
+
+impl State {
+    pub(super) fn from_checkpoint(id: Id, index: Index) -> Self {
+        Self {
+            position: index.position,
+            sequence: id.0,
+            logs: index
+                .logs
+                .into_iter()
+                .map(|log| (log.number, log))
+                .collect(),
+            claims: index.claims,
+            objects: index.objects.into_iter().collect(),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn logs(&self) -> Logs {
+        self.logs.values().map(Log::summary).collect()
+    }
+
+    /// Applies the claim or round with the next sequence number. `false` if it does not follow.
+    pub(super) fn apply(&mut self, index: Index) -> bool {
+        let is_claim = index.position.token != self.position.token;
+        if index.position.round != self.position.round + i64::from(!is_claim) {
+            return false;
+        }
+        (self.position, self.sequence) = (index.position, self.sequence + 1);
+        let runs = || index.logs.iter().flat_map(|log| &log.runs);
+        self.unpacked += runs()
+            .filter(|run| is_small(run))
+            .map(|run| run.len)
+            .sum::<u64>();
+        if is_claim {
+            self.claims.push(self.sequence);
+        } else {
+            self.objects
+                .insert(Id(self.sequence, 0), runs().map(|run| run.len).sum());
+        }
+        for change in index.logs {
+            self.change(change);
+        }
+        true
+    }
+
+    fn change(&mut self, mut log: Log) {
+        let old = self.logs.remove(&log.number);
+        let (mut parts, mut runs) = old.map(|old| (old.parts, old.runs)).unwrap_or_default();
+        let mut at = runs.len();
+        if let Some((from, to)) = log.cleared.take() {
+            parts.retain(|part| !(from..=to).contains(&part.0));
+            at = runs.partition_point(|run| run.last < from);
+            let cleared: Vec<Run> = runs
+                .drain(at..runs.partition_point(|it| it.first <= to))
+                .collect();
+            self.freed += cleared.iter().map(|run| run.len).sum::<u64>();
+            if let Some(run) = cleared.last().filter(|run| run.last > to) {
+                runs.insert(
+                    at,
+                    Run {
+                        first: to + 1,
+                        bytes: 0,
+                        ..*run
+                    },
+                );
+            }
+            if let Some(run) = cleared.first().filter(|run| run.first < from) {
+                runs.insert(
+                    at,
+                    Run {
+                        last: from - 1,
+                        bytes: 0,
+                        ..*run
+                    },
+                );
+                at += 1;
+            }
+        }
+        runs.splice(at..at, take(&mut log.runs));
+        for part in take(&mut log.parts) {
+            match parts.binary_search_by_key(&part.0, |it| it.0) {
+                Ok(index) => parts[index] = part,
+                Err(index) => parts.insert(index, part),
+            }
+        }
+        let start = if log.deleted { i64::MAX } else { log.start };
+        parts.drain(..parts.partition_point(|part| part.1 < start));
+        let trimmed = runs.drain(..runs.partition_point(|run| run.last < start));
+        self.freed += trimmed.map(|run| run.len).sum::<u64>();
+        if !log.deleted {
+            (log.parts, log.runs) = (parts, runs);
+            self.logs.insert(log.number, log);
+        }
+    }
+
+    /// The runs that have the rows of a span.
+    pub(super) fn select(&self, span: &Span) -> Vec<Run> {
+        let runs = self.logs.get(&span.log).map_or(&[][..], |log| &log.runs);
+        let (from, mut bytes) = (*span.keys.start(), 0);
+        let rest = runs[runs.partition_point(|run| run.last < from)..].iter();
+        let wanted = rest.take_while(|run| {
+            let is_wanted = run.first <= *span.keys.end() && bytes < span.max_bytes.max(1);
+            bytes += if run.first >= from { run.bytes } else { 0 };
+            is_wanted
+        });
+        wanted.copied().collect()
+    }
+
+    /// A new owner's first checkpoint is due at once, to delete what its predecessor has left.
+    pub(super) fn is_checkpoint_due(&self) -> bool {
+        let (sequence, len) = self.collected;
+        self.sequence - sequence >= CHECKPOINT_ROUNDS || self.freed >= 8 * len
+    }
+
+    /// The bytes that logs need of each object.
+    fn live(&self) -> BTreeMap<Id, u64> {
+        let mut live = BTreeMap::new();
+        for run in self.logs.values().flat_map(|log| &log.runs) {
+            *live.entry(run.object).or_default() += run.len;
+        }
+        live
+    }
+
+    /// What the next segment takes, oldest first: small runs, and runs that keep dead rows alive.
+    pub(super) fn plan_segment(&mut self) -> Vec<Stretch> {
+        if self.unpacked < SEGMENT_BYTES && !self.is_checkpoint_due() {
+            return Vec::new();
+        }
+        let (live, mut wanted) = (self.live(), Vec::new());
+        let is_sparse = |id| live.get(&id).map(|live| 2 * live).as_ref() < self.objects.get(&id);
+        for log in self.logs.values() {
+            let mut indexes = 0..;
+            for runs in log.runs.chunk_by(|a, b| is_small(a) && is_small(b)) {
+                let merges = runs.iter().filter(|it| !it.object.is_round()).count() >= FRAGMENTS;
+                let runs = runs.iter().zip(&mut indexes).filter(|(run, _)| {
+                    let is_unpacked = is_small(run) && run.object.is_round();
+                    merges || is_unpacked || run.bytes == 0 || is_sparse(run.object)
+                });
+                wanted.extend(runs.map(|(run, index)| (log.number, index, *run)));
+            }
+        }
+        wanted.sort_by_key(|(_, _, run)| run.object);
+        let (all, mut bytes) = (wanted.len(), 0);
+        wanted.retain(|(_, _, run)| {
+            bytes += run.len;
+            bytes - run.len < SEGMENT_BYTES
+        });
+        self.unpacked = if wanted.len() < all { SEGMENT_BYTES } else { 0 };
+        wanted.sort_by_key(|(log, index, _)| (*log, *index));
+        let stretches = wanted.chunk_by(|a, b| (a.0, a.1 + 1_usize) == (b.0, b.1));
+        stretches
+            .map(|all| (all[0].0, all.iter().map(|it| it.2).collect()))
+            .collect()
+    }
+
+    pub(super) fn has_more_to_pack(&self) -> bool {
+        self.unpacked >= SEGMENT_BYTES
+    }
+
+    pub(super) fn start_of(&self, log: i64) -> i64 {
+        self.logs.get(&log).map_or(i64::MAX, |log| log.start)
+    }
+
+    pub(super) fn next_id(&mut self) -> Id {
+        self.counter += 1;
+        Id(self.sequence, self.counter)
+    }
+
+    /// Before a segment is stored, so that it becomes garbage even if the outcome stays unknown.
+    pub(super) fn add_segment(&mut self, id: Id, len: u64) {
+        self.objects.insert(id, len);
+    }
+
+    /// Replaces runs with their copies, unless a trim or a compaction has changed them meanwhile.
+    pub(super) fn relocate(&mut self, (log, old): &Stretch, new: Vec<Run>) {
+        let (Some(log), Some(first)) = (self.logs.get_mut(log), old.first()) else {
+            return;
+        };
+        let at = log.runs.partition_point(|run| run.last < first.last);
+        if log.runs[at..].starts_with(old) {
+            log.runs.splice(at..at + old.len(), new);
+            self.freed += old.iter().map(|run| run.len).sum::<u64>();
+        }
+    }
+
+    /// The next checkpoint, and the bytes that were freed up to it.
+    pub(super) fn checkpoint(&mut self) -> (Id, Index, u64) {
+        let live = self.live();
+        let dead = self.objects.extract_if(.., |id, _| !live.contains_key(id));
+        self.garbage.extend(dead.map(|(id, _)| id));
+        let index = Index {
+            position: self.position,
+            logs: self.logs.values().cloned().collect(),
+            claims: self.claims.clone(),
+            objects: self.objects.iter().map(|(id, len)| (*id, *len)).collect(),
+        };
+        (self.next_id(), index, self.freed)
+    }
+
+    pub(super) fn has_collected(&self) -> bool {
+        self.collected.1 > 0
+    }
+
+    pub(super) fn note_collected(&mut self, checkpoint: Id, len: u64, freed: u64) {
+        self.collected = (checkpoint.0, len);
+        self.freed -= freed;
+        self.garbage.clear();
+    }
+}

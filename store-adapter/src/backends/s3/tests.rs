@@ -1,0 +1,346 @@
+//! Brokers that take a shard from each other while requests fail, arrive late and overtake each
+//! other. One thread polls them, so a seed repeats its schedule.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::task::Poll;
+
+use bytes::Bytes;
+use futures_util::future::{join, join_all};
+use object_store::GetRange;
+use parking_lot::Mutex;
+use uuid::Uuid;
+
+use super::objects::Objects;
+use super::{S3, S3Config};
+use crate::ids::{LogId, OwnerEpoch, ShardId};
+use crate::remote::{Change, Claim, Engine as _, Head, Round, Row, Span};
+use crate::runtime::Env;
+use crate::store::{Piece, StoreError, StoreFuture};
+
+const SHARD: ShardId = ShardId(0);
+
+#[derive(Debug, Default)]
+struct Stored {
+    objects: BTreeMap<String, Bytes>,
+    /// Writes that have failed, and will still arrive.
+    late: Vec<(String, Bytes)>,
+    random: fastrand::Rng,
+    has_faults: bool,
+    ignores_conditions: bool,
+}
+
+#[derive(Debug, Default)]
+struct Server(Mutex<Stored>);
+
+impl Server {
+    /// Lets others run: mostly briefly, and sometimes for very long.
+    async fn pause(&self) {
+        let bits = self
+            .0
+            .lock()
+            .random
+            .choice([1, 1, 1, 2, 2, 3, 5, 10])
+            .unwrap();
+        let mut polls = self.0.lock().random.u32(..1 << bits);
+        let wait = std::future::poll_fn(|context| {
+            polls = polls.wrapping_sub(1);
+            context.waker().wake_by_ref();
+            if polls == u32::MAX {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
+        });
+        wait.await;
+    }
+
+    fn request<'a, T: Send + 'a>(
+        &'a self,
+        work: impl FnOnce(&mut Stored) -> T + Send + 'a,
+    ) -> StoreFuture<'a, T> {
+        Box::pin(async move {
+            self.pause().await;
+            let (outcome, is_lost) = {
+                let stored = &mut *self.0.lock();
+                if let Some((name, bytes)) = stored.late.pop_if(|_| stored.random.u8(..20) == 0) {
+                    stored.objects.entry(name).or_insert(bytes);
+                }
+                (
+                    work(stored),
+                    stored.has_faults && stored.random.u8(..40) == 0,
+                )
+            };
+            self.pause().await;
+            (!is_lost).then_some(outcome).ok_or_else(lost)
+        })
+    }
+}
+
+fn lost() -> StoreError {
+    StoreError::Unavailable("lost".to_owned())
+}
+
+impl Objects for Server {
+    fn create(&self, name: String, bytes: Bytes) -> StoreFuture<'_, bool> {
+        let created = self.request(|stored| {
+            if stored.has_faults && stored.random.u8(..20) == 0 {
+                stored.late.push((name, bytes));
+                return Err(lost());
+            }
+            let is_free = stored.ignores_conditions || !stored.objects.contains_key(&name);
+            stored.objects.entry(name).or_insert(bytes);
+            Ok(is_free)
+        });
+        Box::pin(async { created.await? })
+    }
+
+    fn get(&self, name: String, range: GetRange) -> StoreFuture<'_, Option<Bytes>> {
+        self.request(move |stored| {
+            let bytes = stored.objects.get(&name)?;
+            let range = range.as_range(bytes.len() as u64).unwrap();
+            let [start, end] = [range.start, range.end].map(|it| usize::try_from(it).unwrap());
+            Some(bytes.slice(start..end))
+        })
+    }
+
+    fn list(&self, dir: String, after: String) -> StoreFuture<'_, Vec<String>> {
+        self.request(move |stored| {
+            let names = stored
+                .objects
+                .keys()
+                .filter_map(|it| it.strip_prefix(&dir)?.get(1..));
+            names
+                .filter(|name| **name > *after)
+                .map(str::to_owned)
+                .collect()
+        })
+    }
+
+    fn dirs(&self) -> StoreFuture<'_, Vec<String>> {
+        self.request(|_| vec!["shard-0".to_owned()])
+    }
+
+    fn delete(&self, names: Vec<String>) -> StoreFuture<'_, ()> {
+        self.request(move |stored| stored.objects.retain(|name, _| !names.contains(name)))
+    }
+}
+
+fn config(url: &str) -> Result<S3Config, String> {
+    let names = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"];
+    S3Config::parse(
+        url,
+        names.map(|name| (name.to_owned(), "secret".to_owned())),
+    )
+}
+
+fn broker(server: &Arc<Server>) -> S3 {
+    S3::on(Env::real(), &config("s3://bucket").unwrap(), server.clone())
+}
+
+fn claim(instance: u64, attempt: u64) -> Claim {
+    Claim {
+        shard: SHARD,
+        owner: OwnerEpoch::single(instance),
+        token: Uuid::from_u64_pair(instance, attempt),
+    }
+}
+
+/// Rows are large enough that dropping a few makes a checkpoint due.
+fn row(offset: i64, writer: u64) -> Row {
+    let piece = Piece {
+        base: offset,
+        last: offset,
+        bytes: 3000,
+        max_timestamp: 0,
+    };
+    Row::new(piece, writer.cast_signed(), vec![0; 3000].into())
+}
+
+/// Appends a row, and sometimes trims the log or rewrites an earlier row instead.
+async fn next_change(engine: &S3, head: &Head, writer: u64, dice: u8) -> Change {
+    let (mut head, mut cleared) = (head.clone(), None);
+    let (end, earlier) = (head.bounds.end, head.bounds.end - 2);
+    let mut rows = Vec::new();
+    if dice == 0 && earlier >= head.bounds.start {
+        rows = engine
+            .fetch(span(earlier, earlier))
+            .await
+            .unwrap_or_default();
+    }
+    if rows.is_empty() {
+        head.bounds.end += 1;
+        head.bounds.start = head.bounds.start.max(if dice == 1 { end - 12 } else { 0 });
+        rows.push(row(end, writer));
+    } else {
+        cleared = Some(earlier..=earlier);
+    }
+    Change {
+        head,
+        cleared,
+        rows,
+        parts: Vec::new(),
+    }
+}
+
+fn span(from: i64, to: i64) -> Span {
+    Span {
+        shard: SHARD,
+        log: 1,
+        keys: from..=to,
+        max_bytes: u64::MAX,
+        within: false,
+    }
+}
+
+/// Claims the shard and writes until it is fenced. Returns the acknowledged offsets.
+async fn life(server: &Arc<Server>, instance: u64) -> Vec<(i64, u64)> {
+    for _ in 0..instance * 30 {
+        server.pause().await;
+    }
+    let (engine, mut acknowledged) = (broker(server), Vec::new());
+    let mut attempts = (1..).map(|attempt| claim(instance, attempt));
+    let (claim, (last, logs)) = loop {
+        let claim = attempts.next().unwrap();
+        match engine.claim(claim).await {
+            Ok(claimed) => break (claim, claimed),
+            Err(StoreError::Fenced) => return acknowledged,
+            Err(error) => assert_eq!(error, lost()),
+        }
+    };
+    let id = LogId {
+        topic: Uuid::nil(),
+        partition: 0,
+    };
+    let mut head = logs
+        .into_iter()
+        .next()
+        .map_or(Head::new(1, id, "t".to_owned()), |it| it.0);
+    let write = async {
+        for number in last + 1..last + 25 {
+            let dice = server.0.lock().random.u8(..5);
+            let changes = vec![next_change(&engine, &head, instance, dice).await];
+            let round = Round {
+                claim,
+                number,
+                changes,
+            };
+            while let Err(error) = engine.commit(&round).await {
+                if error == StoreError::Fenced {
+                    return;
+                }
+            }
+            acknowledged.extend(
+                round.changes[0]
+                    .cleared
+                    .is_none()
+                    .then_some((head.bounds.end, instance)),
+            );
+            head = round.changes[0].head.clone();
+        }
+    };
+    let sweep = async {
+        for _ in 0..25 {
+            server.pause().await;
+            drop(engine.sweep(SHARD).await);
+        }
+    };
+    join(write, sweep).await;
+    acknowledged
+}
+
+#[tokio::test]
+async fn no_schedule_loses_an_acknowledged_row() {
+    let seeds = std::env::var("FENCEPOST_S3_SEEDS").map_or(150, |it| it.parse().unwrap());
+    for seed in 0..seeds {
+        let server = Arc::new(Server::default());
+        server.0.lock().random.seed(seed);
+        broker(&server).attach("cluster").await.unwrap();
+        server.0.lock().has_faults = true;
+        let acknowledged = join_all((1..6).map(|instance| life(&server, instance)))
+            .await
+            .concat();
+        server.0.lock().has_faults = false;
+        let last = broker(&server);
+        let bounds = last.claim(claim(9, 0)).await.unwrap().1[0].0.bounds;
+        last.sweep(SHARD).await.unwrap();
+        let rows = last.fetch(span(bounds.start, i64::MAX)).await;
+        let rows = rows.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+        let offsets: Vec<i64> = rows.iter().map(|row| row.piece.last).collect();
+        assert_eq!(
+            offsets,
+            (bounds.start..bounds.end).collect::<Vec<_>>(),
+            "seed {seed}"
+        );
+        for (offset, writer) in acknowledged.into_iter().filter(|it| it.0 >= bounds.start) {
+            assert!(
+                rows.contains(&row(offset, writer)),
+                "seed {seed}: {offset} of {writer}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_server_that_ignores_conditional_put_is_rejected_and_left_empty() {
+    let server = Arc::new(Server::default());
+    server.0.lock().ignores_conditions = true;
+    let error = broker(&server).attach("cluster").await.unwrap_err();
+    assert!(
+        error.to_string().contains("ignores conditional PUT"),
+        "{error}"
+    );
+    assert!(server.0.lock().objects.is_empty());
+}
+
+#[test]
+fn instance_metadata_needs_an_opt_in() {
+    let parse = |url, names: &[&str]| {
+        S3Config::parse(
+            url,
+            names
+                .iter()
+                .map(|name| ((*name).to_owned(), "x".to_owned())),
+        )
+        .is_ok()
+    };
+    assert!(!parse("s3://b", &[]));
+    assert!(!parse(
+        "s3://b",
+        &["AWS_ROLE_ARN", "AWS_CONTAINER_CREDENTIALS_FULL_URI"]
+    ));
+    assert!(parse(
+        "s3://b",
+        &["AWS_ROLE_ARN", "AWS_WEB_IDENTITY_TOKEN_FILE"]
+    ));
+    assert!(parse("s3://b?credentials=instance", &[]));
+}
+
+#[test]
+fn malformed_urls_are_rejected() {
+    let ends = [
+        "",
+        "k:s@b",
+        "b/x//y",
+        "b/..",
+        "b?x=1",
+        "b?region=a b",
+        "b?interval_ms=-1",
+    ];
+    let endpoints = [
+        "host:9000",
+        "http://",
+        "http://k:s@h",
+        "http://h/a b",
+        "http://h:x",
+    ];
+    let endpoints = endpoints.map(|it| format!("b?endpoint={it}"));
+    for end in ends.map(str::to_owned).into_iter().chain(endpoints) {
+        assert!(config(&format!("s3://{end}")).is_err(), "{end}");
+    }
+    let shown = format!(
+        "{:?}",
+        config("s3://b/x/y/?endpoint=http%3A%2F%2Fh:1").unwrap()
+    );
+    assert_eq!(shown, "s3://b/x/y?endpoint=http://h:1");
+}

@@ -1,0 +1,148 @@
+//! The stores on PostgreSQL and MinIO: beside plain requests (`ratios`), and under a broker.
+
+#![allow(clippy::cast_precision_loss, reason = "reported to three digits")]
+
+mod ratios;
+mod raw;
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use blackbox::servers::{Product, Server, credentials};
+use clap::Parser as _;
+
+use super::Args;
+use super::cluster::Load;
+use super::driver::Shape;
+use super::rows::MIB_BYTES;
+use super::table::Table;
+use crate::cluster::Cluster;
+use crate::flights::wall::pause;
+use crate::gatewayproc::{self, Gateway, GatewayOptions};
+use crate::loadgen;
+
+/// What one run writes and reads.
+const DATA_BYTES: u64 = 256 << 20;
+const REQUESTS: &str = "fencepost_store_requests_total";
+
+pub(super) fn measure(args: &Args, only: Option<&str>, no_broker: bool) -> Result<String> {
+    let (dir, mut table) = (tempfile::tempdir()?, Table::default());
+    for (product, name) in [(Product::Postgres, "postgres"), (Product::Minio, "s3")] {
+        if only.is_some_and(|only| only != name) {
+            continue;
+        }
+        let (server, runs) = (Server::start(product)?, args.runs.max(1));
+        let runtime = tokio::runtime::Runtime::new()?;
+        for (what, values) in runtime.block_on(ratios::measure(&server, runs))? {
+            table.add(&format!("{name}: {what}"), values)?;
+        }
+        if !no_broker {
+            let mut brokers = Brokers {
+                server,
+                name,
+                dir: dir.path(),
+                runs,
+                table: &mut table,
+            };
+            brokers.lone()?;
+            brokers.takeover(100)?;
+            brokers.takeover(1000)?;
+        }
+    }
+    table.finish(dir.path())
+}
+
+/// With the defaults, but without TLS.
+fn url(server: &Arc<Server>, name: &str) -> String {
+    match server.product {
+        Product::Postgres => server.url(name) + "&sslmode=disable",
+        Product::Minio => server.url(name).replace("&interval_ms=2", ""),
+    }
+}
+
+struct Brokers<'a> {
+    server: Arc<Server>,
+    name: &'a str,
+    dir: &'a Path,
+    runs: usize,
+    table: &'a mut Table,
+}
+
+impl Brokers<'_> {
+    fn options(&self, store: &str) -> Result<GatewayOptions> {
+        Ok(GatewayOptions {
+            binary: Some(gatewayproc::build("release")?),
+            args: vec!["--store".to_owned(), url(&self.server, store)],
+            env: credentials(),
+            ..GatewayOptions::default()
+        })
+    }
+
+    fn lone(&mut self) -> Result<()> {
+        let (name, runs) = (self.name, self.runs);
+        let mut broker = Gateway::start(&self.dir.join(name), &self.options("lone")?)?;
+        let address = broker.address();
+        let load = |words: &str| {
+            let words = format!("loadgen {words} --bootstrap {address} --partitions 16");
+            loadgen::run(&loadgen::Args::try_parse_from(words.split(' '))?)
+        };
+        for (ids, records) in [(1, 1), (16, 10), (64, 1)] {
+            let words = format!(
+                "transact --ids {ids} --connections {ids} --transaction-records {records} \
+                 --seconds 3 --warmup-seconds 1"
+            );
+            let what = format!("{name}: transactions per second, {ids} x {records}");
+            self.table
+                .measure(&what, runs, || Ok(load(&words)?.requests_per_second()))?;
+        }
+        let (before, bytes) = (broker.counter(REQUESTS)?, 10 * DATA_BYTES);
+        let produce = "produce --topic large --connections 4 --batches-per-request 16";
+        let produced = load(&format!("{produce} --bytes {bytes}"))?;
+        pause(Duration::from_secs(10));
+        let after = broker.counter(REQUESTS)?;
+        let fetched = load("fetch --topic large --verify")?;
+        let peak = broker.process().rss_peak_bytes()? as f64 / MIB_BYTES;
+        let idle = broker.counter(REQUESTS)?;
+        pause(Duration::from_mins(1));
+        let per_gb = |requests: u64| requests as f64 * 1e9 / bytes as f64;
+        for (what, value) in [
+            ("produce 2.5 GiB, MB/s", produced.mb_per_second),
+            ("fetch it, MB/s", fetched.mb_per_second),
+            ("peak memory, MiB", peak),
+            ("requests per GB produced", per_gb(after - before)),
+            ("requests per GB fetched", per_gb(idle - after)),
+            (
+                "requests per idle hour",
+                (broker.counter(REQUESTS)? - idle) as f64 * 60.0,
+            ),
+        ] {
+            self.table.add(&format!("{name}: {what}"), vec![value])?;
+        }
+        Ok(())
+    }
+
+    /// Kills one of three brokers under Java producers that write to every partition.
+    fn takeover(&mut self, partitions: u16) -> Result<()> {
+        let store = format!("{}_{partitions}", self.name);
+        let options = self.options(&store)?;
+        let mut cluster = Cluster::start(&self.dir.join(store), |_| options.clone())?;
+        let mut load = Load::start(cluster.bootstrap(), self.dir)?;
+        load.create("wide", partitions)?;
+        let shape = Shape {
+            partitions: partitions.into(),
+            ..Shape::new(16, 10)
+        };
+        load.run(shape, 10, || Ok(()))?;
+        let what = format!(
+            "{}: kill -9 with {partitions} partitions, longest transaction, ms",
+            self.name
+        );
+        self.table.measure(&what, self.runs, || {
+            let outcome = load.run(shape, 8, || cluster.kill(cluster.controller()?))?;
+            cluster.heal()?;
+            cluster.await_balance().map(|()| outcome.max_ms)
+        })
+    }
+}
