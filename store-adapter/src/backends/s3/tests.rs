@@ -218,6 +218,11 @@ async fn life(server: &Arc<Server>, instance: u64) -> Vec<(i64, u64)> {
         .map_or(Head::new(1, id, "t".to_owned()), |it| it.0);
     let write = async {
         for number in last + 1..last + 25 {
+            // An idle owner does not notice a takeover.
+            let idle = server.0.lock().random.u8(..20) == 0;
+            for _ in 0..if idle { 60 } else { 0 } {
+                server.pause().await;
+            }
             let dice = server.0.lock().random.u8(..5);
             let changes = vec![next_change(&engine, &head, instance, dice).await];
             let round = Round {

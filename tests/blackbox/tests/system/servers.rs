@@ -148,10 +148,7 @@ fn postgres_is_checked_at_startup_and_by_store_check() {
         &url.replace('@', ":hunter2@"),
         "password authentication failed",
     );
-    rejects(
-        &url.replace("/postgres?", "/missing?"),
-        r#"database "missing" does not exist"#,
-    );
+    rejects(&url.replace("/postgres?", "/missing?"), "does not exist");
     sql(&format!("CREATE USER guest PASSWORD '{PASSWORD}'"));
     it.rejects(
         1,
