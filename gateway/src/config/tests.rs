@@ -1,5 +1,8 @@
 use super::*;
 
+const STORES: &str =
+    r#"one of "sled:", "sled:?layout=kv", "memory:", "strict:", "postgres://...", "s3://...""#;
+
 fn settings(pairs: &[(&str, &str)]) -> Settings {
     let mut settings = Settings::default();
     for (key, value) in pairs {
@@ -80,31 +83,11 @@ fn wrong_values_say_which_where_and_what_is_allowed() {
             "2",
             "a number from 0 to 1",
         ),
-        (
-            "store",
-            "tape:",
-            r#"one of "sled:", "sled:?layout=kv", "memory:", "strict:", "postgres://...", "s3://...""#,
-        ),
-        (
-            "store",
-            "sled",
-            r#"one of "sled:", "sled:?layout=kv", "memory:", "strict:", "postgres://...", "s3://...""#,
-        ),
-        (
-            "store",
-            "sled:?layout=heap",
-            r#"one of "sled:", "sled:?layout=kv", "memory:", "strict:", "postgres://...", "s3://...""#,
-        ),
-        (
-            "store",
-            "memory:here",
-            r#"one of "sled:", "sled:?layout=kv", "memory:", "strict:", "postgres://...", "s3://...""#,
-        ),
-        (
-            "store",
-            "strict:?uncertain=",
-            r#"one of "sled:", "sled:?layout=kv", "memory:", "strict:", "postgres://...", "s3://...""#,
-        ),
+        ("store", "tape:", STORES),
+        ("store", "sled", STORES),
+        ("store", "sled:?layout=heap", STORES),
+        ("store", "memory:here", STORES),
+        ("store", "strict:?uncertain=", STORES),
         ("queued.max.request.bytes", "1000", "-1 or at least 1048576"),
         ("admin.listen", "9644", "HOST:PORT with a resolvable host"),
         (

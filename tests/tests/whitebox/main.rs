@@ -4,6 +4,7 @@ mod admin_http;
 mod compaction;
 mod delays;
 mod docs;
+mod own_store;
 mod power_cuts;
 #[rustfmt::skip]
 mod released_api;

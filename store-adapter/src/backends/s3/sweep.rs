@@ -85,7 +85,7 @@ impl Shard {
         Ok(has_packed)
     }
 
-    /// No other broker uses the name. A conflict may still mean that a first attempt is in progress.
+    /// No other broker uses the name. A conflict may mean that a first attempt is in progress.
     async fn store(&self, kind: &str, id: Id, bytes: bytes::Bytes) -> Result<(), StoreError> {
         let conflict =
             || StoreError::Unavailable(format!("S3: {} exists", self.dir.path(kind, id)));

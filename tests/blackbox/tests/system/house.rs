@@ -11,6 +11,7 @@ use std::process::{Child, Command, Stdio};
 use blackbox::gatewayproc::binary;
 use blackbox::manual;
 use blackbox::process::repository;
+use blackbox::servers::{PASSWORD, Product, Server, USER};
 
 /// The JSON array of a Dockerfile instruction, the last of that name.
 fn instruction(text: &str, name: &str) -> Vec<String> {
@@ -23,7 +24,7 @@ fn compose_service(name: &str) -> serde_json::Value {
     let mut file: serde_json::Value = serde_saphyr::from_str(&text).unwrap();
     let services = file["services"].as_object_mut().unwrap();
     let ours = services.values().filter(|it| it["image"].is_null());
-    assert_eq!(ours.count(), 4, "each has a command line to be run");
+    assert_eq!(ours.count(), 6, "each has a command line to be run");
     services.remove(name).unwrap()
 }
 
@@ -136,6 +137,40 @@ fn the_compose_cluster_forms() {
         "{members}"
     );
     assert_eq!(members[2]["listeners"]["PLAINTEXT"], "localhost:9095");
+}
+
+#[test]
+#[ignore = "stage servers: needs PostgreSQL and MinIO"]
+fn the_compose_commands_for_stores_serve() {
+    for (name, product) in [
+        ("on-postgres", Product::Postgres),
+        ("on-s3", Product::Minio),
+    ] {
+        let (server, service) = (Server::start(product).unwrap(), compose_service(name));
+        let address = format!("127.0.0.1:{}", server.port());
+        let text = service["command"]
+            .to_string()
+            .replace("minio:9000", &address);
+        let text = text.replace(
+            "fencepost@postgres/fencepost",
+            &format!("{USER}@{address}/postgres"),
+        );
+        let env = service["environment"]
+            .as_object()
+            .unwrap()
+            .keys()
+            .map(|key| {
+                let value = if key.ends_with("_ID") { USER } else { PASSWORD };
+                (key.clone(), value.to_owned())
+            });
+        let command: Vec<String> = serde_json::from_str(&text).unwrap();
+        let data = tempfile::tempdir().unwrap();
+        drop(start(
+            &command,
+            &env.collect::<Vec<_>>(),
+            &data.path().join("data"),
+        ));
+    }
 }
 
 #[test]
