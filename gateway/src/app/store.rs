@@ -28,7 +28,16 @@ pub(super) async fn open(
     let (volume, kind) = (node.volume(), &config.store);
     let is_marked = !kind.is_volatile() && check(env, Arc::clone(&volume), kind).await?;
     let store = new(env, config, Arc::clone(&volume), index, is_marked).map_err(rejected)?;
-    let store = attach(store, node).await?;
+    let store = attach(store, node)
+        .await
+        .map_err(|error| match (error, kind) {
+            (BootError::Node(StartError::Store(why)), StoreKind::Remote(server))
+                if !why.contains(&server.to_string()) =>
+            {
+                BootError::Node(StartError::Store(format!("{server}: {why}")))
+            }
+            (error, _) => error,
+        })?;
     if matches!(kind, StoreKind::Remote(_)) && !is_marked {
         mark(env, volume, kind).await?;
     }

@@ -57,6 +57,16 @@ fn postgres(settings: &Settings, url: &str) -> Result<StoreKind, ConfigError> {
     let given = given.map(|it| percent_encoding::percent_decode_str(&it.0).decode_utf8_lossy());
     let password = given.map(String::from).or(std::env::var("PGPASSWORD").ok());
     let url = url.replacen(&format!(":{HIDDEN}@"), "@", 1);
+    // They come first, so that the URL's own parameters override them.
+    let (base, query) = url.split_once('?').unwrap_or((&url, ""));
+    let defaults = ["sslmode", "sslrootcert"].map(|name| {
+        let value = std::env::var(format!("PG{}", name.to_uppercase()));
+        let value = value.ok().filter(|it| !it.is_empty());
+        value.map_or_else(String::new, |it| {
+            format!("{name}={}&", it.replace('%', "%25").replace('&', "%26"))
+        })
+    });
+    let url = format!("{base}?{}{query}", defaults.concat());
     let read = |path: &str| super::read_text(Path::new(path), 1).map_err(|it| it.to_string());
     let config = store_adapter::postgres::PostgresConfig::parse(&url, password.as_deref(), read);
     let config = config.map_err(|why| settings.refuse("store", format!("a URL in which {why}")))?;

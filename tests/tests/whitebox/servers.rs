@@ -228,3 +228,25 @@ async fn a_database_that_went_back_in_time_takes_the_shard_offline() {
     );
     assert_eq!(world.store.check_shard(ShardId(0)), Err(error));
 }
+
+/// An S3 sweep with nothing to do sends no request, and so succeeds while the server hangs.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "stage stores: needs MinIO, and waits for a timeout"]
+async fn a_shard_is_offline_for_as_long_as_a_commit_hangs() {
+    let server = Server::start(Product::Minio).unwrap();
+    let (harness, proxy) = behind_proxy(&server, "hung").await;
+    let world = World::with_log(&harness).await;
+    proxy.arm(TOPIC, Fault::Stall);
+    assert!(world.submit(LOG, 0, &batch(0)).await.is_err());
+    let mut pace = tokio::time::interval(Duration::from_millis(500));
+    pace.tick().await;
+    for _ in 0..8 {
+        pace.tick().await;
+        assert!(world.store.check_shard(ShardId(0)).is_err());
+    }
+    proxy.release().await;
+    while world.store.check_shard(ShardId(0)).is_err() {
+        pace.tick().await;
+    }
+    assert_eq!(world.store.bounds(LOG).unwrap().end, 1);
+}

@@ -36,6 +36,13 @@ pub(super) async fn attach(
     let exists = "SELECT EXISTS (SELECT FROM pg_namespace WHERE nspname = $1::text), \
                   EXISTS (SELECT FROM pg_tables WHERE (schemaname, tablename) = ($1, 'format'))";
     let exists = txn.query_one(exists, &[schema]).await.map_err(failed)?;
+    if exists.get(0) {
+        let usage = "SELECT has_schema_privilege($1::text, 'USAGE')";
+        let usage = txn.query_one(usage, &[schema]).await.map_err(failed)?;
+        if !usage.get::<_, bool>(0) {
+            return reject(format!("PostgreSQL: permission denied for schema {schema}"));
+        }
+    }
     if !exists.get::<_, bool>(1) {
         if must_exist {
             return Err(not_found(config));

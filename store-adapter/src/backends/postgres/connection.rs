@@ -14,6 +14,9 @@ use crate::store::StoreError;
 fn text(error: &Error) -> String {
     match (error.as_db_error(), error.source()) {
         (Some(error), _) => error.message().to_owned(),
+        (None, Some(cause)) if cause.to_string() == "password missing" => {
+            "the server needs a password; set PGPASSWORD or password_file".to_owned()
+        }
         (None, Some(cause)) => format!("{error}: {cause}"),
         (None, None) => error.to_string(),
     }

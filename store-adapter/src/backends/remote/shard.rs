@@ -7,6 +7,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::Claim;
+use super::calls::no_response;
 use super::draft::Command;
 use crate::ids::ShardId;
 use crate::store::{Commit, StoreError};
@@ -33,6 +34,21 @@ impl Reply {
 
 pub(super) type Queued = (Command, Reply);
 
+/// Signs that the server is down. A sweep may succeed without a request, so it does not clear
+/// `is_overdue`.
+#[derive(Debug, Default)]
+pub(super) struct Trouble {
+    pub(super) sweep: Option<StoreError>,
+    /// A commit has had no outcome for too long.
+    pub(super) is_overdue: bool,
+}
+
+impl Trouble {
+    fn error(&self) -> Option<StoreError> {
+        self.sweep.clone().or(self.is_overdue.then(no_response))
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Shard {
     pub(super) claim: Claim,
@@ -40,8 +56,7 @@ pub(super) struct Shard {
     queue: Mutex<Result<mpsc::UnboundedSender<Queued>, StoreError>>,
     room: Arc<Semaphore>,
     grown: Notify,
-    /// The last failure of the server, until it responds again.
-    trouble: Mutex<Option<StoreError>>,
+    trouble: Mutex<Trouble>,
     /// Canceled when the writer has ended.
     pub(super) ended: CancellationToken,
 }
@@ -64,18 +79,21 @@ impl Shard {
 
     pub(super) fn check(&self) -> Result<(), StoreError> {
         self.check_open()?;
-        self.trouble.lock().clone().map_or(Ok(()), Err)
+        self.trouble.lock().error().map_or(Ok(()), Err)
     }
 
     /// Notes whether the server responds, and logs when that changes.
-    pub(super) fn note(&self, trouble: Option<StoreError>) {
-        let (shard, before) = (self.claim.shard.0, self.trouble.lock().is_some());
-        match &trouble {
+    pub(super) fn note(&self, change: impl FnOnce(&mut Trouble)) {
+        let (shard, mut trouble) = (self.claim.shard.0, self.trouble.lock());
+        let before = trouble.error().is_some();
+        change(&mut trouble);
+        let after = trouble.error();
+        drop(trouble);
+        match after {
             Some(error) if !before => tracing::warn!(shard, %error, "failed to reach the store"),
             None if before => tracing::info!(shard, "the store responds again"),
             _ => {}
         }
-        *self.trouble.lock() = trouble;
     }
 
     pub(super) fn send(&self, command: Command) -> Commit {

@@ -52,7 +52,7 @@ async fn sweep(core: Arc<Core>, shard: Arc<Shard>) {
     let sweeping = async {
         loop {
             let more = core.sweep(id).await;
-            shard.note(more.clone().err());
+            shard.note(|it| it.sweep = more.clone().err());
             if more != Ok(true) {
                 core.env.clock.sleep(SWEEP_INTERVAL).await;
             }
@@ -190,15 +190,17 @@ impl Writer {
         let stall = async {
             core.env.clock.sleep(PATIENCE).await;
             reply_all(replies, &unknown);
-            self.shard.note(Some(no_response()));
+            self.shard.note(|it| it.is_overdue = true);
             self.reject_all(no_response()).await;
         };
-        tokio::select! {
+        let outcome = tokio::select! {
             biased;
-            outcome = &mut decided => outcome?,
+            outcome = &mut decided => outcome,
             // The shard was closed. The claim of its next owner decides the round.
             () = stall => return unknown,
-        }
+        };
+        self.shard.note(|it| it.is_overdue = false);
+        outcome?;
         self.round = round.number;
         for change in &round.changes {
             let id = change.head.id;
@@ -214,7 +216,7 @@ impl Writer {
                 core.logs.remove(id, round.claim.shard);
             }
         }
-        self.shard.note(None);
+        self.shard.note(|it| it.sweep = None);
         Ok(())
     }
 }

@@ -106,6 +106,15 @@ impl Setup {
         );
         self.expect(0, &format!("{store} export t"), &[], r#""offset":2"#);
         self.expect(1, "store check", &[], "pass --store URL");
+        let [topic, aside] = ["data/t", "t"].map(|it| self.dir.path().join(it));
+        std::fs::rename(&topic, &aside).unwrap();
+        self.expect(
+            1,
+            &format!("{store} check"),
+            &[],
+            "the data directory lacks",
+        );
+        std::fs::rename(&aside, &topic).unwrap();
         self.rejects(1, ("other", &self.url), &[], "belongs to cluster");
         self.rejects(1, ("data", "sled:"), &[], "keeps its records in the");
         self.rejects(
@@ -155,6 +164,14 @@ fn postgres_is_checked_at_startup_and_by_store_check() {
         ("other", &it.server.url("new").replace(USER, "guest")),
         &[],
         "permission denied",
+    );
+
+    rejects(&url.replace(USER, "guest"), "permission denied for schema");
+    it.rejects(
+        1,
+        ("data", url),
+        &[("PGSSLMODE", "verify-full")],
+        "certificate",
     );
 
     let roots = format!(

@@ -1,7 +1,7 @@
 //! What a partition's leader left beside its log: manifest and snapshots. Without them a log is
 //! replayed as a whole, and nothing is lost; but they tell of what was durable.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coordinator::volume::format::{
     Format, Manifest, ProducerSnapshot, TopicIdFile, TxnIndexSnapshot, decode,
@@ -46,6 +46,36 @@ pub(super) async fn findings(opened: &Opened) -> Vec<Finding> {
     // A log may lie in what could not be read.
     if !opened.live && opened.refused.is_empty() {
         findings.extend(lost_logs(opened).await);
+        findings.extend(unknown_logs(opened).await);
+    }
+    findings
+}
+
+/// Topics on a server that the data directory has never had: it is older than the store.
+async fn unknown_logs(opened: &Opened) -> Vec<Finding> {
+    let remote = opened
+        .shards
+        .iter()
+        .filter(|it| matches!(it, Shard::Remote { .. }));
+    let logs = remote.flat_map(Shard::logs);
+    let mut unknown: BTreeMap<Uuid, _> = logs.map(|log| (log.id.topic, &log.name)).collect();
+    for topic in dirs(opened, &VolumePath::root(), &mut Vec::new()).await {
+        if let Ok(Some(found)) = read::<TopicIdFile>(opened, &Place::TopicId(topic)).await {
+            unknown.remove(&found.topic_id);
+        }
+    }
+    let mut findings = Vec::new();
+    for (id, name) in unknown {
+        if opened
+            .volume
+            .open(&Place::TopicDeleted(id).path())
+            .await
+            .is_err()
+        {
+            let what = "the store has a topic that the data directory lacks; restore both from the \
+                        same backup";
+            findings.push(finding(&Place::TopicId(name.clone()), what.to_owned()));
+        }
     }
     findings
 }
