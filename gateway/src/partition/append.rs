@@ -72,11 +72,7 @@ impl Partition {
         };
         if let Err(error) = state.may_append() {
             // It will come again: until then nothing that was sent behind it may take its place.
-            if error == AppendError::NotLeader {
-                state.producers.redirect(&meta);
-            } else {
-                state.producers.refuse(&meta);
-            }
+            state.producers.redirect(&meta);
             return Ticket::Ready(Err(error));
         }
         let verdict = state.producers.classify(&meta);
@@ -96,7 +92,7 @@ impl Partition {
             Verdict::Accept => self.queue(&mut state, stamped, meta, admitted),
             Verdict::DuplicateDurable(of) => Ticket::Ready(Ok(self.duplicate(of))),
             Verdict::DuplicateQueued(of) => self.wait_behind(&state, self.duplicate(of), admitted),
-            // librdkafka treats OUT_OF_ORDER_SEQUENCE_NUMBER as fatal if it follows that rejection.
+            // librdkafka treats OUT_OF_ORDER_SEQUENCE_NUMBER as fatal after a retriable error.
             Verdict::OutOfOrder if state.producers.follows_redirected(&meta) => {
                 Ticket::Ready(Err(AppendError::NotLeader))
             }
@@ -252,10 +248,12 @@ impl State {
 mod tests {
     use store_adapter::ids::OwnerEpoch;
     use store_adapter::memory::MemoryStore;
+    use store_adapter::runtime::Env;
     use store_adapter::store::LogStore;
+    use store_adapter::strict::{StrictConfig, StrictStore};
     use tokio::sync::Semaphore;
 
-    use super::super::testing::{LOG, SHARD, header, lead};
+    use super::super::testing::{LOG, SHARD, header, lead, lead_on};
     use super::*;
 
     fn batch(sequence: i32) -> Batch {
@@ -267,6 +265,24 @@ mod tests {
             assignment: 1,
             instance,
         }
+    }
+
+    #[tokio::test]
+    async fn a_batch_in_flight_after_a_failed_write_is_retriable() {
+        let store = Arc::new(StrictStore::new(Env::real(), StrictConfig::default()));
+        store.open_shard(SHARD, instance(1)).await.unwrap();
+        store.create(LOG, "t", SHARD).await.unwrap();
+        let led = lead_on(store.clone(), Env::real(), 1, Arc::default()).await;
+        let put = |sequence| led.append(&batch(sequence), Admitted::default()).outcome();
+        put(0).await.unwrap();
+        store.leave_uncertain(false);
+        assert_eq!(put(1).await, Err(AppendError::Uncertain));
+        while led.state.lock().is_open().is_err() {
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(put(2).await, Err(AppendError::NotLeader));
+        assert_eq!(put(1).await.unwrap().base_offset, 1);
+        assert_eq!(put(3).await, Err(AppendError::OutOfOrderSequence));
     }
 
     #[tokio::test]

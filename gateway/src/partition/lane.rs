@@ -126,7 +126,7 @@ impl Partition {
         }
         if let Err(error) = outcome {
             state.generation += 1;
-            state.producers.drop_tail();
+            state.producers.fail_tail(self.deps.env.clock.wall_ms());
             state.status = Status::Settling;
             drop(state);
             self.start_settling();

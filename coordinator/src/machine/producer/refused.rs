@@ -57,6 +57,13 @@ impl Refused {
         }
     }
 
+    /// Starts the producer's time limit again.
+    pub(super) fn renew(&mut self, batch: &BatchMeta) {
+        if let Some(first) = self.0.get_mut(&batch.producer_id) {
+            first.refused_ms = batch.append_ms;
+        }
+    }
+
     /// Whether another batch must come before this one. Forgotten after `limit_ms`.
     pub(super) fn forbids(&self, batch: &BatchMeta, limit_ms: i64) -> bool {
         self.0.get(&batch.producer_id).is_some_and(|first| {

@@ -59,11 +59,11 @@ pub struct ProducerStates {
     tail: VecDeque<BatchMeta>,
     queued: BTreeMap<ProducerId, Queued>,
     refused: Refused,
-    /// Batches that were rejected because this broker did not lead the partition.
+    /// Batches that were rejected because the partition could not be written.
     redirected: Refused,
 }
 
-/// How long a rejection for leadership explains a gap: longer than requests stay in flight.
+/// How long such a rejection explains a gap: longer than requests stay in flight.
 const REDIRECTED_MS: i64 = 10_000;
 
 impl ProducerStates {
@@ -309,16 +309,28 @@ impl ProducerStates {
         }
     }
 
-    /// Notes a data batch that was rejected because this broker did not lead the partition.
+    /// Notes a data batch that was rejected because this broker did not lead the partition, or
+    /// failed to write it.
     pub fn redirect(&mut self, batch: &BatchMeta) {
         self.refuse(batch);
         if has_state(batch) {
             self.redirected.note(batch, REDIRECTED_MS);
+            self.redirected.renew(batch);
         }
     }
 
-    /// Whether an earlier batch of the producer was just rejected for leadership, which explains a
-    /// gap before this one.
+    /// Like [`Self::drop_tail`], and notes the dropped batches as redirected at `now_ms`.
+    pub fn fail_tail(&mut self, now_ms: i64) {
+        let tail = self.tail.clone();
+        self.drop_tail();
+        for mut batch in tail.into_iter().filter(|batch| !batch.is_control) {
+            batch.append_ms = now_ms;
+            self.redirect(&batch);
+        }
+    }
+
+    /// Whether an earlier batch of the producer was just redirected, which explains a gap before
+    /// this one.
     pub fn follows_redirected(&self, batch: &BatchMeta) -> bool {
         self.redirected.forbids(batch, REDIRECTED_MS)
     }
