@@ -64,10 +64,17 @@ impl State {
     /// Applies the claim or round with the next sequence number. `false` if it does not follow.
     pub(super) fn apply(&mut self, index: Index) -> bool {
         let is_claim = index.position.token != self.position.token;
-        if index.position.round != self.position.round + i64::from(!is_claim) {
+        // A claim's own round does not count. Its writer may have read a claim that took the name
+        // of a deleted round.
+        let round = self.position.round + i64::from(!is_claim);
+        if !is_claim && index.position.round != round {
             return false;
         }
-        (self.position, self.sequence) = (index.position, self.sequence + 1);
+        self.position = Position {
+            round,
+            ..index.position
+        };
+        self.sequence += 1;
         let runs = || index.logs.iter().flat_map(|log| &log.runs);
         self.unpacked += runs()
             .filter(|run| is_small(run))

@@ -349,3 +349,17 @@ fn malformed_urls_are_rejected() {
     );
     assert_eq!(shown, "s3://b/x/y?endpoint=http://h:1");
 }
+
+#[test]
+fn a_claim_that_missed_a_round_still_follows() {
+    let index = |token, round| {
+        let mut index = super::format::Index::default();
+        (index.position.token, index.position.round) = (Uuid::from_u128(token), round);
+        index
+    };
+    let mut state = super::state::State::default();
+    for (token, round) in [(1, 0), (1, 1), (2, 0), (2, 2)] {
+        assert!(state.apply(index(token, round)), "{token} {round}");
+    }
+    assert!(!state.apply(index(2, 4)));
+}
