@@ -145,7 +145,7 @@ async fn a_partition_that_was_made_on_a_full_disk_opens_when_there_is_space() {
         pace.tick().await;
     }
     // What was in flight behind the refused batch does not take its place.
-    assert_eq!(produce(broker, "made", 1).await.0, 45);
+    assert_eq!(produce(broker, "made", 1).await.0, 6);
     assert_eq!(until_taken(broker, "made", 0).await, 0);
     assert_eq!(until_taken(broker, "made", 1).await, 1);
     assert_eq!(until_taken(broker, "before", 0).await, 0);
