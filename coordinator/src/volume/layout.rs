@@ -254,6 +254,11 @@ pub(crate) fn secret_path() -> VolumePath {
     cluster_dir().join("secret.json")
 }
 
+/// The file of the ACLs, or of the credentials.
+pub(crate) fn security_path(name: &str) -> VolumePath {
+    cluster_dir().join("security").join(&format!("{name}.json"))
+}
+
 /// Where registrations lie.
 pub fn brokers_dir() -> VolumePath {
     cluster_dir().join(BROKERS_DIR)

@@ -241,6 +241,9 @@ impl Reader<'_> {
         if let Err(error) = self.node.queue_files().all().await {
             self.unread(&error);
         }
+        if let Err(error) = self.node.follow_security().await {
+            self.unread(&error);
+        }
         let fences = self.node.fence_files();
         match fences.own().await {
             Ok(_) | Err(FenceFileError::Damaged(_)) => {}

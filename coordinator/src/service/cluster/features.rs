@@ -77,7 +77,7 @@ impl Controller {
         self.change_cluster(change).await
     }
 
-    async fn change_cluster(
+    pub(super) async fn change_cluster(
         &mut self,
         change: impl FnOnce(&mut ClusterFile) + Send,
     ) -> Result<(), NodeError> {

@@ -25,6 +25,7 @@ mod node;
 mod owners;
 mod placement;
 mod registration;
+mod security;
 mod sharing;
 mod standing;
 mod topic_dirs;
@@ -58,6 +59,7 @@ pub use files::queues::VolumeQueueFiles;
 pub use files::txns::VolumeSlotFiles;
 pub use inspect::{Found, QUEUE_SHOWN_MAX, QueuedMarkers, SharedFiles};
 pub use membership::{Member, Membership, PEER_VERSION, Roster, Secret};
+pub use security::SecurityView;
 pub use topic_name::{NameError, validate as validate_topic_name};
 pub use view::{Assignment, ClusterView, Ownership, Topic, TopicIndex};
 

@@ -14,6 +14,7 @@ use super::error::{NodeError, StartError, TopicError};
 use super::features::{Configs, Levels};
 use super::files::partitions::{PartitionContent, PartitionFile, PartitionStore};
 use super::membership::Roster;
+use super::security::Change;
 use super::standing::{self, Writer};
 use super::view::Topic;
 use super::watcher::{Order, Shared};
@@ -33,6 +34,7 @@ pub(super) enum Command {
     Delete(Uuid, Reply<Result<(), TopicError>>),
     Finalize(Levels, Reply<Result<(), NodeError>>),
     AlterBroker(String, Configs, Reply<Result<(), NodeError>>),
+    Security(Change, Reply<Result<(), NodeError>>),
     ReadPartition(LogId, Reply<Result<PartitionContent, NodeError>>),
     WritePartition(LogId, Box<PartitionFile>, Reply<Result<(), NodeError>>),
     Damaged(String, String, Reply<()>),
@@ -295,6 +297,13 @@ impl Node {
             Command::AlterBroker(broker, configs, reply) => {
                 let outcome = match controller {
                     Some(controller) => controller.alter_broker(broker, configs).await,
+                    None => Err(NodeError::Fenced),
+                };
+                return Some(Pending::OfCluster(outcome, reply));
+            }
+            Command::Security(change, reply) => {
+                let outcome = match controller {
+                    Some(controller) => controller.change_security(change).await,
                     None => Err(NodeError::Fenced),
                 };
                 return Some(Pending::OfCluster(outcome, reply));

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use store_adapter::runtime::{Clock, Told};
 use store_adapter::volume::VolumeError;
 use store_adapter::volume::owned::OwnedError;
 use tokio::sync::watch;
 
-use super::{ClusterView, NodeStatus, Secret};
+use super::{ClusterView, NodeStatus, Secret, SecurityView};
 
 /// The lease of a broker that has no cluster to lose touch with.
 const UNLIMITED: u64 = u64::MAX;
@@ -39,6 +39,7 @@ pub(super) struct Standing {
     /// This process is the controller, or is claiming the role.
     leading: AtomicBool,
     secret: Mutex<Option<Secret>>,
+    pub(super) security: RwLock<Arc<SecurityView>>,
 }
 
 fn millis(time: Duration) -> u64 {
@@ -54,6 +55,7 @@ impl Standing {
             lease_ms: AtomicU64::new(UNLIMITED),
             leading: AtomicBool::new(false),
             secret: Mutex::default(),
+            security: RwLock::default(),
         }
     }
 

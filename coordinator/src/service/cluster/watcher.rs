@@ -15,6 +15,7 @@ use super::files::Files;
 use super::liveness::{self, Election, Others, Seat};
 use super::membership::{self, Member, Membership, Roster};
 use super::registration::{self, Heartbeat};
+use super::security::Follower;
 use super::standing::{self, Standing, Writer};
 use super::{ClusterView, sharing};
 use crate::volume::format::{self, AssignmentFile, Format, Health, Registration};
@@ -31,6 +32,7 @@ const HEAD_LEN: usize = 96;
 #[derive(Debug)]
 pub(super) enum Order {
     Refresh(oneshot::Sender<bool>),
+    FollowSecurity(oneshot::Sender<Result<(), String>>),
     Peer(String),
     Drain,
     Stop(oneshot::Sender<Result<(), OwnedError>>),
@@ -62,6 +64,7 @@ pub(super) struct Watcher {
     head: (Bytes, bool),
     /// The controller epoch under which the secret was read.
     secret_epoch: Option<u64>,
+    security: Option<Follower>,
 }
 
 impl Watcher {
@@ -78,6 +81,7 @@ impl Watcher {
             watched_at: now,
             head: (Bytes::new(), false),
             secret_epoch: None,
+            security: None,
         };
         let members = watcher.members();
         watcher.roster.send_modify(|new| new.members = members);
@@ -94,6 +98,9 @@ impl Watcher {
             for order in taken.drain(..) {
                 match order {
                     Order::Refresh(reply) => refreshes.push(reply),
+                    Order::FollowSecurity(reply) => {
+                        reply.send(self.follow_security().await).unwrap_or_default();
+                    }
                     Order::Peer(address) => self.heartbeat.edit(|own| own.peer = Some(address)),
                     Order::Drain if self.is_clustered() => {
                         self.heartbeat.edit(|own| own.draining = true);
@@ -115,6 +122,7 @@ impl Watcher {
                 }
                 _ => self.shared.standing.is_running(),
             };
+            self.poll_security().await;
             for reply in refreshes {
                 reply.send(is_current).unwrap_or_default();
             }
@@ -127,6 +135,23 @@ impl Watcher {
                 count = orders.recv_many(&mut taken, 1024) => if count == 0 { return },
                 () = clock.sleep(wait) => {}
             }
+        }
+    }
+
+    async fn follow_security(&mut self) -> Result<(), String> {
+        self.security = Some(Follower::new(&self.shared.files).await?);
+        self.poll_security().await;
+        let problem = self.shared.standing.security.read().problem.clone();
+        problem.map_or(Ok(()), Err)
+    }
+
+    async fn poll_security(&mut self) {
+        if let Some(follower) = &mut self.security {
+            let shown = &self.shared.standing.security;
+            let mut view = Arc::unwrap_or_clone(shown.read().clone());
+            follower.poll(&self.shared.files, &mut view).await;
+            // The old copy is freed after the lock is released.
+            let _old = std::mem::replace(&mut *shown.write(), Arc::new(view));
         }
     }
 

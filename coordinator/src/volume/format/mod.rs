@@ -13,6 +13,7 @@ mod group_offsets;
 mod id_block;
 mod manifest;
 mod marker_queue;
+mod security;
 mod sharing;
 mod slot_text;
 mod snapshot;
@@ -37,6 +38,8 @@ pub use group_offsets::{GroupOffsetsFile, Kept, StagedEntry, StagedOffsetEntry};
 pub use id_block::IdBlockFile;
 pub use manifest::Manifest;
 pub use marker_queue::MarkerQueueFile;
+pub use security::Credential;
+pub(crate) use security::SecurityFile;
 pub(crate) use sharing::{Catalog, CatalogTopic, MemberInfo, SHARED_VERSION, SecretFile};
 pub use slot_text::{SlotEdit, SlotText};
 pub use snapshot::{

@@ -111,6 +111,10 @@ impl TopicFiles {
         self.claim.finish(draft, path).await
     }
 
+    pub(in crate::service::cluster) fn claim(&self) -> &Claim {
+        &self.claim
+    }
+
     pub(in crate::service::cluster) fn files(&self) -> &Files {
         &self.files
     }

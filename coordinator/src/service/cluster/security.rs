@@ -1,0 +1,258 @@
+//! ACLs and SCRAM credentials on the volume. The controller writes them. Every broker's watcher
+//! reads them, the controller's too, so a copy in memory has one source.
+//!
+//! A file that cannot be read never counts as empty. `cluster.json` lists the files that have been
+//! written, so that a lost one is noticed.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use store_adapter::volume::VolumeError;
+use store_adapter::volume::owned::OwnedError;
+use tokio::sync::oneshot;
+
+use super::controller::Controller;
+use super::files::Files;
+use super::node::Command;
+use super::watcher::Order;
+use super::{ClusterNode, NodeError};
+use crate::machine::acl::{Acl, Acls};
+use crate::volume::format::{self, ClusterFile, Credential, Format, SecurityFile};
+use crate::volume::layout::{Place, security_path};
+
+const ACLS: &str = "acls";
+const CREDENTIALS: &str = "credentials";
+/// Enough of a file to hold its revision.
+const HEAD_LEN: usize = 96;
+
+/// The field of `cluster.json` that says that a file has been written.
+fn mark(name: &str) -> String {
+    format!("{name}Written")
+}
+
+/// The last good copies of both files.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct SecurityView {
+    /// The ACLs.
+    pub acls: Arc<Acls>,
+    /// `None` if there has never been a credential.
+    pub credentials: Option<Arc<BTreeSet<Credential>>>,
+    /// Why the copies may be out of date.
+    pub problem: Option<String>,
+}
+
+impl SecurityView {
+    /// Whether either file was loaded again between two views.
+    pub fn differs(&self, other: &Self) -> bool {
+        let copies = |it: &Self| {
+            (
+                Arc::as_ptr(&it.acls),
+                it.credentials.as_ref().map(Arc::as_ptr),
+            )
+        };
+        copies(self) != copies(other)
+    }
+}
+
+type Edit<T> = Box<dyn FnOnce(&mut BTreeSet<T>) + Send>;
+
+pub(super) enum Change {
+    Acls(Edit<Acl>),
+    Credentials(Edit<Credential>),
+}
+
+impl fmt::Debug for Change {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Change")
+    }
+}
+
+/// The error does not quote the file, and no copy goes to quarantine: both could reveal keys.
+fn decode<T: Ord + Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<BTreeSet<T>, String> {
+    let file = format::decode::<SecurityFile<T>>(bytes);
+    let why = |_| "its content is invalid, or from a newer release".to_owned();
+    file.map(|file| file.entries).map_err(why)
+}
+
+impl Controller {
+    pub(super) async fn change_security(&mut self, change: Change) -> Result<(), NodeError> {
+        match change {
+            Change::Acls(edit) => self.edit(ACLS, edit).await,
+            Change::Credentials(edit) => self.edit(CREDENTIALS, edit).await,
+        }
+    }
+
+    /// Reads the file each time, so no earlier outcome can be unknown.
+    async fn edit<T>(&mut self, name: &str, edit: Edit<T>) -> Result<(), NodeError>
+    where
+        T: Ord + Clone + Serialize + DeserializeOwned,
+    {
+        let (path, max) = (security_path(name), SecurityFile::<T>::LEN_MAX);
+        let damaged = |why: String| NodeError::Damaged {
+            path: path.to_string(),
+            why,
+        };
+        let created = self
+            .files
+            .files()
+            .volume
+            .create_dir_all(&path.parent())
+            .await;
+        created.map_err(OwnedError::NotApplied)?;
+        let before = match self.files.claim().read(&path, max).await? {
+            Some(bytes) => decode(&bytes).map_err(damaged)?,
+            None if self.cluster.extra.contains_key(&mark(name)) => {
+                return Err(damaged("it is missing".to_owned()));
+            }
+            None => BTreeSet::new(),
+        };
+        let mut file = SecurityFile::new(self.env.uuid(), before.clone());
+        edit(&mut file.entries);
+        if file.entries != before {
+            // With room for the checksum.
+            if format::encode(&file).is_ok_and(|bytes| bytes.len() as u64 + 64 > max) {
+                let why = format!("{path} would exceed its limit of {} MiB", max >> 20);
+                return Err(NodeError::Unavailable(why));
+            }
+            self.files.replace_private(&path, &file).await?;
+        } else if before.is_empty() {
+            return Ok(());
+        }
+        let written = |cluster: &mut ClusterFile| {
+            cluster.extra.insert(mark(name), Value::Bool(true));
+        };
+        self.change_cluster(written).await
+    }
+}
+
+/// What the watcher has read of one file: its size and its start.
+#[derive(Debug, Default)]
+struct Seen(Option<(u64, Bytes)>);
+
+impl Seen {
+    /// The entries, if the file has changed.
+    async fn poll<T>(&mut self, files: &Files, name: &str) -> Result<Option<BTreeSet<T>>, String>
+    where
+        T: Ord + Serialize + DeserializeOwned,
+    {
+        let (volume, path) = (&files.volume, security_path(name));
+        let read = async {
+            let file = volume.open(&path).await?;
+            let head = (file.size().await?, file.read_at(0, HEAD_LEN).await?);
+            if self.0.as_ref() == Some(&head) {
+                return Ok(None);
+            }
+            let bytes = volume.read(&path, SecurityFile::<T>::LEN_MAX).await?;
+            // Nothing takes effect that a power cut could undo.
+            volume.sync_dir(&path.parent()).await.map(|()| Some(bytes))
+        };
+        let bytes = match read.await {
+            Ok(Some(bytes)) => bytes,
+            Ok(None) => return Ok(None),
+            Err(VolumeError::NotFound { .. }) if self.0.is_none() => return Ok(None),
+            Err(error) => return Err(format!("failed to read {path}: {error}")),
+        };
+        let entries = decode(&bytes).map_err(|why| format!("{path} is corrupt: {why}"))?;
+        let head = Bytes::copy_from_slice(&bytes[..bytes.len().min(HEAD_LEN)]);
+        self.0 = Some((bytes.len() as u64, head));
+        Ok(Some(entries))
+    }
+}
+
+/// The watcher's knowledge of both files.
+#[derive(Debug)]
+pub(super) struct Follower {
+    acls: Seen,
+    credentials: Seen,
+}
+
+impl Follower {
+    /// One that expects the files that `cluster.json` lists.
+    pub(super) async fn new(files: &Files) -> Result<Self, String> {
+        let path = Place::Cluster.path();
+        let bytes = files.volume.read(&path, ClusterFile::LEN_MAX).await;
+        let bytes = bytes.map_err(|error| format!("failed to read {path}: {error}"))?;
+        let cluster = format::decode::<ClusterFile>(&bytes);
+        let cluster = cluster.map_err(|error| format!("{path} is corrupt: {error}"))?;
+        // No file has this size, so the first poll reads it.
+        let unread = || (u64::MAX, Bytes::new());
+        let expected = |name| Seen(cluster.extra.contains_key(&mark(name)).then(unread));
+        Ok(Self {
+            acls: expected(ACLS),
+            credentials: expected(CREDENTIALS),
+        })
+    }
+
+    /// Brings `view` up to date.
+    pub(super) async fn poll(&mut self, files: &Files, view: &mut SecurityView) {
+        let acls = self.acls.poll::<Acl>(files, ACLS).await;
+        let credentials = self.credentials.poll(files, CREDENTIALS).await;
+        let problem = acls.as_ref().err().or(credentials.as_ref().err()).cloned();
+        if let Some(error) = problem.as_ref().filter(|_| problem != view.problem) {
+            tracing::error!(error, "failed to load ACLs or credentials");
+        }
+        view.problem = problem;
+        if let Ok(Some(acls)) = acls {
+            view.acls = Arc::new(acls.into_iter().collect());
+        }
+        if let Ok(Some(credentials)) = credentials {
+            view.credentials = Some(Arc::new(credentials));
+        }
+    }
+}
+
+impl ClusterNode {
+    /// Loads ACLs and credentials, and keeps [`ClusterNode::security`] up to date from now on.
+    ///
+    /// # Errors
+    /// Which file is corrupt, lost or unreadable.
+    pub async fn follow_security(&self) -> Result<(), String> {
+        let (reply, loaded) = oneshot::channel();
+        self.orders
+            .send(Order::FollowSecurity(reply))
+            .unwrap_or_default();
+        let stopped = |_| Err(NodeError::Stopped.to_string());
+        loaded.await.unwrap_or_else(stopped)
+    }
+
+    /// ACLs and credentials as they are now.
+    pub fn security(&self) -> Arc<SecurityView> {
+        self.standing.security.read().clone()
+    }
+
+    /// Edits the ACLs, as the controller. They are durable and in effect here when it returns.
+    /// After `Unavailable` either the old or the new ones hold.
+    pub async fn change_acls<R: Send + 'static>(
+        &self,
+        edit: impl FnOnce(&mut BTreeSet<Acl>) -> R + Send + 'static,
+    ) -> Result<R, NodeError> {
+        self.change_security(Change::Acls, edit).await
+    }
+
+    /// The same for the credentials.
+    pub async fn change_credentials<R: Send + 'static>(
+        &self,
+        edit: impl FnOnce(&mut BTreeSet<Credential>) -> R + Send + 'static,
+    ) -> Result<R, NodeError> {
+        self.change_security(Change::Credentials, edit).await
+    }
+
+    async fn change_security<T, R: Send + 'static>(
+        &self,
+        kind: fn(Edit<T>) -> Change,
+        edit: impl FnOnce(&mut BTreeSet<T>) -> R + Send + 'static,
+    ) -> Result<R, NodeError> {
+        let (reply, result) = oneshot::channel();
+        let change = kind(Box::new(|entries| drop(reply.send(edit(entries)))));
+        let written = self.ask(|reply| Command::Security(change, reply)).await;
+        written.unwrap_or(Err(NodeError::Stopped))?;
+        self.refresh().await;
+        result.await.map_err(|_| NodeError::Stopped)
+    }
+}
