@@ -75,8 +75,8 @@ run_stage() {
 }
 
 case "${1:-default}:$#" in
-    default:0) stages=(setup lint scripts build tests exactly-once servers console) ;;
-    all:1) stages=(setup lint scripts build tests exactly-once servers console "${full[@]}") ;;
+    default:0) stages=(setup lint scripts build tests exactly-once security servers console) ;;
+    all:1) stages=(setup lint scripts build tests exactly-once security servers console "${full[@]}") ;;
     quick:1) stages=(lint build tests) ;;
     full:1) stages=(build "${full[@]}") ;;
     full:*)

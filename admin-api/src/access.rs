@@ -1,7 +1,8 @@
 //! Who may ask, how many at a time, and how long a request may take.
 //!
 //! With a token, everything but the probes, the sign-in form and its assets needs that token or the
-//! cookie of a session. An action by cookie or by form must come from a page of the console.
+//! cookie of a session. An action by cookie or by form must come from a page of the console. A
+//! read-only token, and a session begun with one, can only read.
 //!
 //! Without a token the port is on loopback, which its caller ensures. A request must then name a
 //! loopback host, so that no web page of another name can read it (DNS rebinding).
@@ -25,7 +26,7 @@ use subtle::ConstantTimeEq;
 use crate::audit::Caller;
 use crate::body::BODY_MAX;
 use crate::listener::Line;
-use crate::session::is_same_origin;
+use crate::session::{Role, is_same_origin};
 use crate::{App, Problem, console};
 
 /// How long a request may take.
@@ -101,8 +102,21 @@ fn refusal(app: &App, request: &Request) -> Option<Problem> {
     let (path, headers) = (request.uri().path(), request.headers());
     let is_from_browser = match &app.token {
         Some(token) if shows(request, token) => return None,
-        Some(_) if console::is_public(path) || app.sessions.has(headers, app.txns.now_ms()) => true,
-        Some(_) => return Some(Problem::unauthorized()),
+        Some(_) if console::is_public(path) => true,
+        Some(_) => {
+            let is_reader = app.read_tokens.iter().any(|token| shows(request, token));
+            let role = is_reader.then_some(Role::Reader);
+            let is_action = !request.method().is_safe() && path != console::sign_in::OUT;
+            match role.or_else(|| app.sessions.role(headers, app.txns.now_ms())) {
+                None => return Some(Problem::unauthorized()),
+                Some(Role::Reader) if is_action => {
+                    return Some(Problem::forbidden(
+                        "a read-only token cannot change anything",
+                    ));
+                }
+                Some(_) => true,
+            }
+        }
         None => match foreign(request) {
             Some(problem) => return Some(problem),
             // The API takes only JSON, which another site cannot send without a preflight.

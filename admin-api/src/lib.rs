@@ -25,6 +25,7 @@ mod remedy;
 mod routes;
 mod session;
 mod stuck;
+mod tls;
 pub mod views;
 
 use std::future::Future;
@@ -44,6 +45,7 @@ pub use health::Check;
 pub use listener::Sleep;
 pub use problem::Problem;
 pub use routes::document;
+pub use tls::CurrentTls;
 pub use views::{TxnViews, Views};
 
 use audit::{AuditLog, Caller};
@@ -77,6 +79,7 @@ pub(crate) struct App {
     views: Arc<dyn Views>,
     txns: Arc<dyn TxnViews>,
     token: Option<Token>,
+    read_tokens: Arc<[Token]>,
     faults: bool,
     audit: Arc<AuditLog>,
     /// Places of requests that are answered at a time.
@@ -94,10 +97,15 @@ impl FromRef<App> for Arc<dyn Views> {
 
 /// The routes.
 pub fn router(parts: Parts) -> Router {
+    routes_with(parts, &[])
+}
+
+fn routes_with(parts: Parts, read_tokens: &[Token]) -> Router {
     let app = App {
         views: parts.views,
         txns: parts.txns,
         token: parts.token,
+        read_tokens: read_tokens.into(),
         faults: parts.faults,
         audit: Arc::default(),
         answering: Arc::new(Semaphore::new(access::ANSWERING_MAX)),
@@ -127,12 +135,7 @@ pub async fn serve(
     parts: Parts,
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()> {
-    let txns = Arc::clone(&parts.txns);
-    let listener = bounded(listener, Arc::new(move |time| txns.sleep(time)))?;
-    let service = router(parts).into_make_service_with_connect_info::<Caller>();
-    axum::serve(listener, service)
-        .with_graceful_shutdown(stop)
-        .await
+    Options::default().serve(listener, parts, stop).await
 }
 
 /// The routes while there is no broker yet: health, and everything else may be tried again later.
@@ -156,16 +159,69 @@ pub async fn serve_starting(
     sleep: Sleep,
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()> {
-    let router = router_starting(views, token);
-    axum::serve(bounded(listener, sleep)?, router.into_make_service())
-        .with_graceful_shutdown(stop)
-        .await
+    (Options::default().serve_starting(listener, views, token, sleep, stop)).await
 }
 
-fn bounded(listener: TcpListener, sleep: Sleep) -> io::Result<Bounded> {
-    listener.set_nonblocking(true)?;
-    let listener = tokio::net::TcpListener::from_std(listener)?;
-    Ok(Bounded::new(listener, sleep))
+/// Optional protection of the port.
+#[derive(Clone, Default)]
+#[non_exhaustive]
+pub struct Options {
+    /// Tokens that may read everything and change nothing. They need [`Parts::token`].
+    pub read_tokens: Vec<Token>,
+    /// Makes the port HTTPS.
+    pub tls: Option<CurrentTls>,
+}
+
+impl std::fmt::Debug for Options {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Options").finish_non_exhaustive()
+    }
+}
+
+impl Options {
+    /// [`serve`] with these options.
+    ///
+    /// # Errors
+    /// If the socket cannot be used.
+    pub async fn serve(
+        self,
+        listener: TcpListener,
+        parts: Parts,
+        stop: impl Future<Output = ()> + Send + 'static,
+    ) -> io::Result<()> {
+        let txns = Arc::clone(&parts.txns);
+        let listener = self.bounded(listener, Arc::new(move |time| txns.sleep(time)))?;
+        let router = routes_with(parts, &self.read_tokens);
+        let service = router.into_make_service_with_connect_info::<Caller>();
+        axum::serve(listener, service)
+            .with_graceful_shutdown(stop)
+            .await
+    }
+
+    /// [`serve_starting`] with these options.
+    ///
+    /// # Errors
+    /// If the socket cannot be used.
+    pub async fn serve_starting(
+        self,
+        listener: TcpListener,
+        views: Arc<dyn Views>,
+        token: Option<Token>,
+        sleep: Sleep,
+        stop: impl Future<Output = ()> + Send + 'static,
+    ) -> io::Result<()> {
+        let service = router_starting(views, token).into_make_service();
+        axum::serve(self.bounded(listener, sleep)?, service)
+            .with_graceful_shutdown(stop)
+            .await
+    }
+
+    fn bounded(&self, listener: TcpListener, sleep: Sleep) -> io::Result<Bounded> {
+        listener.set_nonblocking(true)?;
+        let mut listener = Bounded::new(tokio::net::TcpListener::from_std(listener)?, sleep);
+        listener.tls.clone_from(&self.tls);
+        Ok(listener)
+    }
 }
 
 #[cfg(test)]

@@ -18,9 +18,10 @@ use std::time::Duration;
 use axum::serve::Listener;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::sync::{Notify, oneshot};
 
+use crate::tls::{CurrentTls, Stream};
 use crate::views::BoxFuture;
 
 /// Open connections.
@@ -114,6 +115,7 @@ pub(crate) struct Bounded {
     inner: TcpListener,
     places: Arc<Places>,
     sleep: Sleep,
+    pub(crate) tls: Option<CurrentTls>,
 }
 
 impl Bounded {
@@ -122,6 +124,7 @@ impl Bounded {
             inner,
             places: Arc::default(),
             sleep,
+            tls: None,
         }
     }
 }
@@ -144,7 +147,7 @@ impl Listener for Bounded {
         });
         self.places.lines.lock().insert(number, Arc::clone(&line));
         let connection = Connection {
-            stream,
+            stream: Stream::new(stream, self.tls.as_ref()),
             number,
             line,
             closed,
@@ -162,7 +165,7 @@ impl Listener for Bounded {
 
 /// A connection and its place.
 pub(crate) struct Connection {
-    stream: TcpStream,
+    stream: Stream,
     number: u64,
     line: Arc<Line>,
     /// Ends when its place is needed.
@@ -185,6 +188,18 @@ impl Connection {
         let known = self.arriving.as_ref().is_some_and(|(of, _)| *of == arrived);
         if !known && !self.line.is_answered() {
             self.arriving = Some((arrived, (self.sleep)(ARRIVAL_MAX)));
+        }
+    }
+
+    /// With TLS, a flush or a shutdown can wait for the client too.
+    fn bounded(
+        &mut self,
+        cx: &mut Context<'_>,
+        moved: Option<Poll<io::Result<()>>>,
+    ) -> Poll<io::Result<()>> {
+        match moved {
+            Some(Poll::Pending) => self.watch(cx, Poll::Pending),
+            moved => moved.unwrap_or(Poll::Ready(Ok(()))),
         }
     }
 
@@ -225,7 +240,7 @@ impl AsyncRead for Connection {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
-        let moved = Pin::new(&mut self.stream).poll_read(cx, buf);
+        let moved = self.stream.poll(cx, |it, cx| it.poll_read(cx, buf));
         if buf.filled().len() > before {
             self.comes();
         }
@@ -240,16 +255,18 @@ impl AsyncWrite for Connection {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let moved = Pin::new(&mut self.stream).poll_write(cx, buf);
+        let moved = self.stream.poll(cx, |it, cx| it.poll_write(cx, buf));
         let moved = ready!(self.watch(cx, moved))?;
         Poll::Ready(moved)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
+        let moved = self.stream.open().map(|it| it.poll_flush(cx));
+        self.bounded(cx, moved)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
+        let moved = self.stream.open().map(|it| it.poll_shutdown(cx));
+        self.bounded(cx, moved)
     }
 }

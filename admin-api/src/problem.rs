@@ -63,7 +63,8 @@ const KINDS: [(&str, &str); 15] = [
     (
         "Forbidden",
         "Without --admin-token-file, the Host header must be localhost or a loopback address. A \
-         browser can send an action only from a page of the console.",
+         browser can send an action only from a page of the console. A read-only token \
+         cannot send one.",
     ),
     (
         "Internal error",

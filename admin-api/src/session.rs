@@ -13,9 +13,16 @@ const LIFETIME_S: i64 = 12 * 60 * 60;
 /// A further sign-in ends the oldest session.
 const SESSIONS_MAX: usize = 256;
 
-/// The secret of each session, and its end in ms since the Unix epoch.
+/// Which kind of token was shown.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    Admin,
+    Reader,
+}
+
+/// The secret of each session, its end in ms since the Unix epoch, and its role.
 #[derive(Default)]
-pub(crate) struct Sessions(Mutex<VecDeque<(String, i64)>>);
+pub(crate) struct Sessions(Mutex<VecDeque<(String, i64, Role)>>);
 
 fn header(headers: &HeaderMap, name: impl axum::http::header::AsHeaderName) -> Option<&str> {
     headers.get(name)?.to_str().ok()
@@ -42,13 +49,18 @@ fn presents(headers: &HeaderMap, secret: &str) -> bool {
 
 impl Sessions {
     /// Begins a session, and returns the value of its `Set-Cookie` header.
-    pub(crate) fn begin(&self, headers: &HeaderMap, now_ms: i64) -> Result<String, String> {
+    pub(crate) fn begin(
+        &self,
+        headers: &HeaderMap,
+        role: Role,
+        now_ms: i64,
+    ) -> Result<String, String> {
         let mut random = [0; 32];
         getrandom::fill(&mut random).map_err(|error| error.to_string())?;
         let secret = URL_SAFE_NO_PAD.encode(random);
         let cookie = set_cookie(headers, &secret, LIFETIME_S);
         let mut sessions = self.0.lock();
-        sessions.push_front((secret, now_ms + LIFETIME_S * 1000));
+        sessions.push_front((secret, now_ms + LIFETIME_S * 1000, role));
         sessions.truncate(SESSIONS_MAX);
         Ok(cookie)
     }
@@ -57,13 +69,14 @@ impl Sessions {
     pub(crate) fn end(&self, headers: &HeaderMap) -> String {
         self.0
             .lock()
-            .retain(|(secret, _)| !presents(headers, secret));
+            .retain(|(secret, ..)| !presents(headers, secret));
         set_cookie(headers, "", 0)
     }
 
-    pub(crate) fn has(&self, headers: &HeaderMap, now_ms: i64) -> bool {
-        let is_valid = |(secret, end): &(String, i64)| now_ms < *end && presents(headers, secret);
-        headers.contains_key(COOKIE) && self.0.lock().iter().any(is_valid)
+    pub(crate) fn role(&self, headers: &HeaderMap, now_ms: i64) -> Option<Role> {
+        headers.get(COOKIE)?;
+        let is_valid = |it: &&(String, i64, Role)| now_ms < it.1 && presents(headers, &it.0);
+        self.0.lock().iter().find(is_valid).map(|it| it.2)
     }
 }
 
@@ -85,10 +98,10 @@ mod tests {
     #[test]
     fn a_session_expires_after_twelve_hours() {
         let (sessions, mut headers) = (Sessions::default(), HeaderMap::new());
-        let cookie = sessions.begin(&headers, 0).unwrap();
+        let cookie = sessions.begin(&headers, Role::Admin, 0).unwrap();
         let cookie = format!("other=1; {}", cookie.split(';').next().unwrap());
         headers.insert(COOKIE, cookie.parse().unwrap());
-        assert!(sessions.has(&headers, 43_199_999));
-        assert!(!sessions.has(&headers, 43_200_000));
+        assert_eq!(sessions.role(&headers, 43_199_999), Some(Role::Admin));
+        assert_eq!(sessions.role(&headers, 43_200_000), None);
     }
 }

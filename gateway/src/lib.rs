@@ -10,6 +10,7 @@
 //! | [`layers`] | tower layers: what applies to every request |
 //! | [`handlers`] | one handler for each Kafka API |
 //! | [`broker`] | the state and services that handlers use |
+//! | `security` | sessions, and what their principals may do |
 //! | [`partition`] | one partition: append, read, retention, compaction |
 //! | [`metrics`] | what the process counts |
 //! | [`config`] | broker and topic configuration |
@@ -24,6 +25,7 @@ pub mod metrics;
 mod net;
 pub mod partition;
 mod protocol;
+mod security;
 pub mod stack;
 
 pub use admin_api::{Fault, FaultError, FaultRule, Faults};
@@ -34,3 +36,6 @@ pub use config::topic_config;
 pub use handlers::error_code;
 pub use net::{connection, frame, order, server};
 pub use protocol::{admitted, answer_budget, api, features, import, request_budget, turns, wire};
+// For the `fencepost` command and the fuzz targets.
+#[doc(hidden)]
+pub use protocol::{sasl, scram};

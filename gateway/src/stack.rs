@@ -12,7 +12,10 @@ use store_adapter::runtime::Clock;
 use tower::ServiceBuilder;
 use tower::util::BoxCloneSyncService;
 
+use crate::broker::Broker;
 use crate::layers::admit::AdmitLayer;
+use crate::layers::authenticate::AuthenticateLayer;
+use crate::layers::authorize::AuthorizeLayer;
 use crate::layers::dispatch::Dispatch;
 use crate::layers::faults::FaultLayer;
 use crate::layers::guard_decode::GuardDecodeLayer;
@@ -28,14 +31,15 @@ pub type Stack = BoxCloneSyncService<RawRequest, Ordered, Infallible>;
 
 /// Composes the stack around `service`.
 pub fn compose(service: impl ApiService, metrics: &Arc<Metrics>, clock: &Arc<dyn Clock>) -> Stack {
-    with_faults(service, metrics, clock, FaultLayer(None))
+    guarded(service, metrics, clock, (None, FaultLayer(None)))
 }
 
-pub(crate) fn with_faults(
+/// The same with the security settings of a broker, and its injected faults.
+pub(crate) fn guarded(
     service: impl ApiService,
     metrics: &Arc<Metrics>,
     clock: &Arc<dyn Clock>,
-    faults: FaultLayer,
+    (broker, faults): (Option<&Arc<Broker>>, FaultLayer),
 ) -> Stack {
     BoxCloneSyncService::new(
         ServiceBuilder::new()
@@ -45,13 +49,16 @@ pub(crate) fn with_faults(
             .layer(RescueLayer)
             // No byte of a body is looked at for a key or version that is not offered.
             .layer(VersionGateLayer::new())
-            // Authentication goes here: it must see SASL requests and hide everything below from
-            // strangers. Only plaintext listeners exist, on which everyone is anonymous.
+            // Nothing below sees a client that has yet to authenticate, except for ApiVersions.
+            .layer(AuthenticateLayer(
+                broker.and_then(|it| it.security()).cloned(),
+            ))
             // The bytes were admitted by the reader; from here on the answer holds them.
             .layer(AdmitLayer)
             // The guard walks every byte before the decoder does: the decoder trusts its input.
             .layer(GuardDecodeLayer)
-            // Authorization and the coordinator gate go here: both need the decoded names.
+            // Nothing below sees a name that the ACLs deny.
+            .layer(AuthorizeLayer(broker.cloned()))
             .layer(faults)
             .service(Dispatch::new(service)),
     )

@@ -104,6 +104,11 @@ stage_console() {
     run_marked console 2
 }
 
+# TLS, with Java, librdkafka and Kafka's tools.
+stage_security() {
+    run_marked security 2
+}
+
 # The stores on PostgreSQL and MinIO.
 stage_servers() {
     scripts/setup-clients.sh packages servers
@@ -167,7 +172,7 @@ stage_kafka() {
     FENCEPOST_WIRE_TXN_VERSION=1 wire --ignored txn_apis:: || status=1
     export FENCEPOST_WIRE_TARGET=kafka
     wire frames:: bodies:: records:: errors:: groups:: offsets:: broker_configs:: \
-        compression:: admin_tools:: configs:: \
+        compression:: admin_tools:: configs:: security:: \
         r15_the_leader_is_named || status=1
     for version in 1 2; do
         FENCEPOST_WIRE_TXN_VERSION=$version wire --include-ignored txn_apis:: transactions:: ||

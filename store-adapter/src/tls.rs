@@ -23,7 +23,8 @@ pub struct Verifier {
     trusted: Vec<CertificateDer<'static>>,
     roots: RootCertStore,
     algorithms: WebPkiSupportedAlgorithms,
-    /// Whether the certificate must be trusted, or signed by a trusted one.
+    /// Whether the certificate must be trusted, or signed by a trusted one. Otherwise it is not
+    /// even parsed, because anyone could have made it.
     pub checks_chain: bool,
     /// Whether it must also name the host.
     pub checks_name: bool,
@@ -73,6 +74,9 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
+        if !self.checks_chain {
+            return Ok(HandshakeSignatureValid::assertion());
+        }
         crypto::verify_tls12_signature(message, certificate, signature, &self.algorithms)
     }
 
@@ -82,6 +86,9 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
+        if !self.checks_chain {
+            return Ok(HandshakeSignatureValid::assertion());
+        }
         crypto::verify_tls13_signature(message, certificate, signature, &self.algorithms)
     }
 

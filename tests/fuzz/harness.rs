@@ -6,7 +6,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use gateway::api::CloseReason;
+use gateway::config::{jaas, keystore, principal, users};
 use gateway::partition::validate::{self, TimestampType, TopicRules};
+use gateway::sasl::{Exchange, Step};
+use gateway::scram::Scram;
 use gateway::wire::{codec, header};
 use store_adapter::batch::{Batch, BatchHeader, HEADER_LEN};
 use store_adapter::blob::Batches;
@@ -21,11 +24,14 @@ use store_adapter::volume::{MemoryVolume, Volume, VolumePath, block_on};
 pub(crate) type Target = fn(&[u8]);
 
 /// Every target by name; the name is the directory of its corpus.
-pub(crate) const TARGETS: [(&str, Target); 4] = [
+pub(crate) const TARGETS: [(&str, Target); 7] = [
     ("request", request),
     ("blob", blob),
     ("records", records),
     ("journal", journal),
+    ("sasl", sasl),
+    ("keystore", keystore),
+    ("settings", settings),
 ];
 
 /// A frame, without its length: header, guard, decoder. What the guard lets pass must decode.
@@ -51,6 +57,37 @@ pub(crate) fn decodes(frame: &[u8]) -> bool {
 /// See [`decodes`].
 pub(crate) fn request(frame: &[u8]) {
     decodes(frame);
+}
+
+/// SASL tokens, one per line. Without users, none of them signs in.
+pub(crate) fn sasl(tokens: &[u8]) {
+    for scram in [None, Some(Scram::Sha256), Some(Scram::Sha512)] {
+        let mut exchange = Exchange::new(scram);
+        for token in tokens.split(|byte| *byte == b'\n') {
+            let step = exchange.step(token, (&[].into(), &[].into()), "nonce");
+            assert!(!matches!(step, Step::Done(..)));
+        }
+    }
+}
+
+/// A JKS, PKCS12 or PEM file, or a client's certificate.
+pub(crate) fn keystore(file: &[u8]) {
+    principal::subject(file);
+    for password in [None, Some("secret")] {
+        drop(keystore::read(file, (password, Some("secret"))));
+    }
+}
+
+/// A JAAS entry, principal mapping rules, or a file of SCRAM users.
+pub(crate) fn settings(text: &[u8]) {
+    let text = String::from_utf8_lossy(text);
+    jaas::parse(&text);
+    if let Some(rules) = principal::Rules::parse(&text) {
+        rules.apply("CN=alice,OU=a\\,b,O=é");
+    }
+    if let Err(line) = users::parse(&text) {
+        assert!((1..=text.len()).contains(&line));
+    }
 }
 
 /// The records of one partition in a Produce request, up to a batch that may be appended. What is

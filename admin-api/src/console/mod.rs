@@ -57,7 +57,7 @@ pub(crate) fn router(app: &App, api: Router) -> Router<App> {
         .route("/ui", home())
         .route("/ui/", home())
         .route(sign_in::PATH, home().post(sign_in::sign_in))
-        .route("/ui/sign-out", post(sign_in::sign_out))
+        .route(sign_in::OUT, post(sign_in::sign_out))
         .route("/ui/stuck", get(stuck::page))
         .route("/ui/reconcile", post(stuck::reconcile))
         .route("/ui/transactions", get(transactions::page))

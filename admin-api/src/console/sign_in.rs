@@ -12,8 +12,10 @@ use super::Console;
 use super::frame::{brand, document};
 use super::visit::Visit;
 use crate::Problem;
+use crate::session::Role;
 
 pub(super) const PATH: &str = "/ui/sign-in";
+pub(crate) const OUT: &str = "/ui/sign-out";
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
@@ -75,13 +77,17 @@ pub(super) async fn sign_in(
     let Some(token) = &app.token else {
         return Ok(Redirect::to(next).into_response());
     };
-    if !token.is(sent.token.trim()) {
+    let role = if token.is(sent.token.trim()) {
+        Role::Admin
+    } else if app.read_tokens.iter().any(|it| it.is(sent.token.trim())) {
+        Role::Reader
+    } else {
         tracing::warn!(who, "rejected a console sign-in with an invalid token");
         return Ok(form(next, true));
-    }
-    let cookie = app.sessions.begin(&headers, app.txns.now_ms());
+    };
+    let cookie = app.sessions.begin(&headers, role, app.txns.now_ms());
     let cookie = cookie.map_err(Problem::internal)?;
-    tracing::info!(who, "signed in to the console");
+    tracing::info!(who, ?role, "signed in to the console");
     Ok(([(SET_COOKIE, cookie)], Redirect::to(next)).into_response())
 }
 

@@ -52,7 +52,12 @@ impl Sharing {
         }
     }
 
-    pub(super) fn real(env: &Env, config: &Config, cluster: &ClusterConfig) -> io::Result<Self> {
+    pub(super) fn real(
+        env: &Env,
+        config: &Config,
+        cluster: &ClusterConfig,
+        is_encrypted: bool,
+    ) -> io::Result<Self> {
         let mut secret = [0; 32];
         getrandom::fill(&mut secret).map_err(io::Error::other)?;
         let mut membership = Membership::new(config.store.label(), Secret::new(secret));
@@ -88,7 +93,7 @@ impl Sharing {
         Ok(Self {
             index: Some(Arc::new(SledIndex::new(env.clone(), index))),
             segment_bytes: is_default.then_some(SHARED_SEGMENT_BYTES),
-            ..Self::new(membership, Arc::new(PeerClient::new(env)))
+            ..Self::new(membership, Arc::new(PeerClient::new(env, is_encrypted)))
         })
     }
 }

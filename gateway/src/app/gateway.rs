@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,17 +23,21 @@ use tokio_util::sync::CancellationToken;
 
 use crate::app::admin::{self, Health, HealthParts, Transactions};
 use crate::app::boot::{BootConfig, BootError, NamedListener, Outside, Running, StoreKind};
+pub use crate::app::builder::Builder;
 use crate::app::cluster::{PeerPort, Sharing};
+use crate::app::security;
 use crate::app::sockets::{bind, host_and_port};
 use crate::app::starting::Starting;
 use crate::broker::{Advertised, Broker, NoPeers};
-use crate::config::{ClusterConfig, Config, ConfigError, Origin, Settings};
+use crate::config::security::SecurityConfig;
+use crate::config::{ClusterConfig, Config, ConfigError};
 use crate::layers::faults::{FaultLayer, Injector};
 use crate::metrics::{Metrics, Sources};
 use crate::net::connection::{Senders, Shared};
 use crate::net::server::{Listener, Server};
 use crate::protocol::api::{ApiRequest, ApiResponse, ApiService, RequestContext, Staged};
 use crate::protocol::request_budget::ByteBudget;
+use crate::security::Security;
 use crate::stack;
 
 /// How long a broker that has stopped waits for who reads its last answers over HTTP.
@@ -126,67 +129,6 @@ impl std::fmt::Debug for Gateway {
     }
 }
 
-/// Settings of a broker that is to start.
-#[derive(Debug, Clone, Default)]
-pub struct Builder {
-    settings: Settings,
-    volume: Option<Arc<dyn Volume>>,
-    store: Option<Arc<dyn LogStore>>,
-}
-
-impl Builder {
-    /// Sets a key of the configuration, by its name in `docs/configuration.md`.
-    pub fn set(mut self, key: &str, value: &str) -> Self {
-        self.settings.set(key, value, Origin::Library);
-        self
-    }
-
-    /// Free ports, and nothing that outlives the process: for tests.
-    pub fn ephemeral(self) -> Self {
-        self.free_ports().set("store", "memory:")
-    }
-
-    /// Free ports on loopback.
-    pub fn free_ports(self) -> Self {
-        self.set("listeners", "PLAINTEXT://127.0.0.1:0")
-            .set("admin.listen", "127.0.0.1:0")
-    }
-
-    /// Keeps everything in `dir`.
-    pub fn data_dir(self, dir: impl Into<PathBuf>) -> Self {
-        let dir = dir.into();
-        self.set("log.dirs", &dir.to_string_lossy())
-    }
-
-    /// Keeps the files that brokers share on `volume` instead of in the data directory: for a
-    /// volume that is no directory, or that counts, delays or fails what is done to it. With
-    /// `store` `memory:` or `strict:` it is not used; with `layout=kv` sled opens its files in the
-    /// data directory itself.
-    pub fn volume(self, volume: Arc<dyn Volume>) -> Self {
-        Self {
-            volume: Some(volume),
-            ..self
-        }
-    }
-
-    /// Keeps records in `store` instead of the one that the `store` key names. No shard of it may
-    /// be open. Use the same store every time with a data directory; that is not checked.
-    pub fn store(self, store: Arc<dyn LogStore>) -> Self {
-        Self {
-            store: Some(store),
-            ..self
-        }
-    }
-
-    /// Starts the broker. Must be called on a tokio runtime with several workers.
-    ///
-    /// # Errors
-    /// See [`StartError`].
-    pub async fn start(self) -> Result<Gateway, StartError> {
-        Gateway::start_on(Config::new(&self.settings)?, self.volume, self.store).await
-    }
-}
-
 impl Gateway {
     /// Begins with the defaults.
     pub fn builder() -> Builder {
@@ -201,21 +143,17 @@ impl Gateway {
         Self::start_on(config, None, None).await
     }
 
-    async fn start_on(
+    pub(super) async fn start_on(
         config: Config,
         volume: Option<Arc<dyn Volume>>,
         store: Option<Arc<dyn LogStore>>,
     ) -> Result<Self, StartError> {
         let env = Env::real();
         let (sockets, listeners) = bind(&config.listeners)?;
-        let (admin_socket, admin_address) =
-            admin::bind(config.admin).map_err(|source| StartError::Bind {
-                key: "admin.listen",
-                address: config.admin.to_string(),
-                source,
-            })?;
+        let (admin_socket, admin_address) = admin::bind(config.admin)?;
         let addresses = Addresses::new(&sockets, &listeners, admin_address);
         let cluster = ClusterConfig::new(&config.broker.settings)?;
+        let secured = SecurityConfig::new(&config.broker.settings, &config.listeners)?;
         let peer_port = PeerPort::new(&config, &cluster)?;
         let journal = Arc::default();
         let mut outside = outside(&env, &config, volume)?;
@@ -227,16 +165,18 @@ impl Gateway {
             sockets: &sockets,
             admin: &admin_socket,
             token: config.admin_token.as_ref(),
+            security: &secured,
         };
         let (configs, places) = ((&config, &cluster), (&outside, store));
         let running = boot(&starting, configs, places, listeners, &journal).await;
-        let running = running.map_err(|error| StartError::Boot {
-            dir: config.data_dir.display().to_string(),
-            error,
-        })?;
-        let metrics = Metrics::new(&sources(&config, &running, &space, &journal));
-        let metrics = metrics.with_store(running.broker.store());
-        let metrics = Arc::new(metrics.with_transactions(&running.history.activity.metrics));
+        let dir = config.data_dir.display().to_string();
+        let running = running.map_err(|error| StartError::Boot { dir, error })?;
+        let security = security::start((&config, secured), &running).await?;
+        let metrics = metrics(
+            &sources(&config, &running, &space, &journal),
+            &running,
+            &security,
+        );
         let shared = shared(&env, &config, &running, &metrics);
         let health = Health::new(HealthParts {
             env: env.clone(),
@@ -251,11 +191,19 @@ impl Gateway {
         health.start_beating(stop_admin.clone());
         let faults = (config.enable_faults).then(|| Injector::new(&running.broker, &running.holds));
         let shown = admin_parts(&env, &config, &running, &health, faults.clone());
-        let admin = admin::serve(&env, admin_socket, shown, stop_admin.clone());
+        let admin = admin::serve(
+            &env,
+            admin_socket,
+            (shown, &security.config),
+            stop_admin.clone(),
+        );
         peer_port.serve(&running, stop_admin.clone());
         let service = Service(running.broker.clone());
-        let stack = stack::with_faults(service, &metrics, &env.clock, FaultLayer(faults.clone()));
-        let server = Server::start(sockets, &stack, &env, shared, config.limits.clone());
+        let guards = (Some(&running.broker), FaultLayer(faults.clone()));
+        let stack = stack::guarded(service, &metrics, &env.clock, guards);
+        security::watch(&running.broker, &security, stop_admin.clone());
+        let (stack, limits) = ((&stack, Some(security)), config.limits.clone());
+        let server = Server::start_secured(sockets, stack, &env, shared, limits);
         Ok(Self {
             config,
             addresses,
@@ -362,6 +310,12 @@ fn shared(env: &Env, config: &Config, running: &Running, metrics: &Arc<Metrics>)
     }
 }
 
+fn metrics(sources: &Sources, running: &Running, security: &Security) -> Arc<Metrics> {
+    let metrics = Metrics::new(sources).with_store(running.broker.store());
+    let metrics = metrics.with_transactions(&running.history.activity.metrics);
+    Arc::new(metrics.with_security(&security.metrics))
+}
+
 /// What metrics are made of.
 fn sources(
     config: &Config,
@@ -451,7 +405,7 @@ async fn boot(
         assigned: false,
         reserve: config.reserve,
     };
-    let sharing = Sharing::real(env, config, cluster);
+    let sharing = Sharing::real(env, config, cluster, starting.security.encrypts_peers);
     let sharing = sharing.map_err(|error| cluster::StartError::Identity(error.to_string()))?;
     let start = || -> BoxFuture<'static, _> {
         let (env, outside, boot) = (env.clone(), outside.clone(), boot.clone());

@@ -3,8 +3,10 @@
 
 mod admin;
 pub mod boot;
+mod builder;
 mod cluster;
 pub mod gateway;
+mod security;
 mod sockets;
 mod starting;
 mod store;

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::app::admin;
 use crate::app::boot::{BootError, Running};
+use crate::config::security::SecurityConfig;
 use crate::net::server::Listener;
 
 /// What is there before the broker is.
@@ -25,6 +26,7 @@ pub(crate) struct Starting<'a> {
     pub(crate) admin: &'a TcpListener,
     /// What opens the admin port, if something does.
     pub(crate) token: Option<&'a Token>,
+    pub(crate) security: &'a SecurityConfig,
 }
 
 impl Starting<'_> {
@@ -62,7 +64,7 @@ impl Starting<'_> {
         // Also when the start is given up meanwhile.
         let stopped = stop.clone().drop_guard();
         let admin = self.admin.try_clone();
-        let token = self.token.cloned();
+        let token = (self.token.cloned(), self.security);
         let serve = |listener| admin::serve_starting(self.env, listener, why, token, stop);
         let admin = admin.map(serve);
         let sockets = self.sockets.iter();

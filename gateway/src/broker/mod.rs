@@ -60,7 +60,9 @@ use crate::partition::{
     Lane, Partition, PartitionDeps, SnapshotFiles, SnapshotPace, UNPACKING_MAX,
 };
 use crate::protocol::answer_budget::AnswerBudget;
+use crate::protocol::api::RequestContext;
 pub use crate::protocol::topic_error::TopicError;
+use crate::security::{Access, Security};
 
 /// What clients are told of a listener.
 #[derive(Debug, Clone)]
@@ -151,6 +153,7 @@ pub struct Broker {
     link: Option<Link>,
     wakes: Wakes,
     admin: OnceLock<Weak<AdminQueries>>,
+    security: OnceLock<Arc<Security>>,
 }
 
 impl Broker {
@@ -213,6 +216,7 @@ impl Broker {
             link,
             wakes: Wakes::default(),
             admin: OnceLock::new(),
+            security: OnceLock::new(),
         });
         *broker.hosted.held.write() = open;
         broker.host_catalogue().await;
@@ -276,6 +280,25 @@ impl Broker {
     /// Sets what answers the admin API's queries from other brokers, for as long as it lives.
     pub(crate) fn set_admin(&self, admin: Weak<AdminQueries>) {
         self.admin.get_or_init(|| admin);
+    }
+
+    pub(crate) fn set_security(&self, security: Arc<Security>) {
+        self.security.get_or_init(|| security);
+    }
+
+    pub(crate) fn security(&self) -> Option<&Arc<Security>> {
+        self.security.get()
+    }
+
+    pub(crate) fn has_authorizer(&self) -> bool {
+        self.security()
+            .is_some_and(|it| it.config.authorizer.is_some())
+    }
+
+    /// What the client of a request may do.
+    pub(crate) fn access(&self, context: &RequestContext) -> Access {
+        let access = self.security().map(|it| it.access(&context.connection));
+        access.unwrap_or_default()
     }
 
     /// Empty if this broker has no admin API.

@@ -64,8 +64,8 @@ other error, so run it again after each fix.
 | Value that only Kafka supports | A warning. The nearest supported value applies. |
 
 `--strict-config` turns these warnings into errors with exit code 2. Some values that Kafka accepts
-are always rejected: TLS and SASL listeners, a `node.id` or `num.partitions` above the limit, and a
-positive `queued.max.request.bytes` below 1 MiB.
+are always rejected: [unsupported security settings](security.md#what-is-not-supported), a `node.id`
+or `num.partitions` above the limit, and a positive `queued.max.request.bytes` below 1 MiB.
 
 ## Flags and environment variables
 
@@ -77,6 +77,7 @@ positive `queued.max.request.bytes` below 1 MiB.
 | `--store` | `store` |
 | `--admin-listen` | `admin.listen` |
 | `--admin-token-file` | `admin.token.file` |
+| `--add-scram-file` | `add.scram.file` |
 | `--enable-faults` | `enable.faults` |
 | `--log-format` | `logging.format` |
 | `--log` | `logging.filter` |
@@ -92,6 +93,9 @@ If `config.providers` is set, values can contain the placeholders `${NAME:KEY}` 
 `DirectoryConfigProvider`.
 
 ## Related keys
+
+The prefix `listener.name.NAME.` sets an `ssl.*` or `sasl.*` key, or `connections.max.reauth.ms`,
+for one listener.
 
 If one source sets both `log.dirs` and `log.dir`, `log.dirs` wins.
 

@@ -4,7 +4,8 @@ pub(super) const NO_THREADS: &str = "Fencepost runs one worker thread per CPU co
 const OWN_FILES: &str = "it applies only to Kafka's log file format";
 pub(super) const NO_CLASSES: &str = "Fencepost cannot load Java classes";
 pub(super) const NO_REPLICATION: &str = "Fencepost does not replicate partitions";
-pub(super) const PLAINTEXT: &str = "only plaintext listeners are supported";
+pub(super) const UNSUPPORTED: &str =
+    "it is not supported; if it could affect who is admitted, the broker does not start";
 
 /// Families of keys that are known and have no effect, by prefix.
 pub(super) const FAMILIES: &[(&str, &str)] = &[
@@ -66,16 +67,16 @@ pub(super) const FAMILIES: &[(&str, &str)] = &[
     ("num.recovery.", NO_THREADS),
     ("num.replica.", NO_REPLICATION),
     ("socket.", "Fencepost does not tune this socket option"),
-    ("sasl.", PLAINTEXT),
-    ("ssl.", PLAINTEXT),
-    ("security.", PLAINTEXT),
     (
-        "super.",
-        "ACLs are not supported; every client has full access",
+        "sasl.mechanism.",
+        "brokers authenticate each other with the cluster's secret",
     ),
-    ("delegation.", PLAINTEXT),
-    ("password.", PLAINTEXT),
-    ("listener.name.", PLAINTEXT),
+    ("sasl.", UNSUPPORTED),
+    ("ssl.", UNSUPPORTED),
+    ("security.", UNSUPPORTED),
+    ("delegation.", "delegation tokens are not supported"),
+    ("password.", "there are no dynamic password configs"),
+    ("listener.name.", UNSUPPORTED),
     ("quota.", "quotas are not supported"),
     ("client.quota.", "quotas are not supported"),
     ("metrics.", "metrics are served on the admin port"),
@@ -90,7 +91,10 @@ pub(super) const FAMILIES: &[(&str, &str)] = &[
         "broker.session.",
         "broker liveness is tracked in the data directory",
     ),
-    ("early.start.", PLAINTEXT),
+    (
+        "early.start.",
+        "ACLs are loaded before any listener is served",
+    ),
     (
         "unstable.",
         "unstable API and feature versions are not supported",

@@ -10,6 +10,7 @@ pub mod kafka;
 mod lookup;
 pub(crate) mod ranges;
 mod retention;
+mod security;
 mod txns;
 mod unused;
 
@@ -123,6 +124,7 @@ pub fn all() -> impl Iterator<Item = &'static Key> {
         groups::KEYS,
         txns::KEYS,
         cluster::KEYS,
+        security::KEYS,
         unused::KEYS,
     ];
     tables.into_iter().flatten()
@@ -163,7 +165,7 @@ const KEYS: &[Key] = &[
         "listener.security.protocol.map",
         Kind::Text,
         "PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL",
-        "Maps each listener name to a security protocol. Only PLAINTEXT is supported.",
+        "Maps each listener name to PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL.",
     ),
     used(
         "controller.listener.names",
@@ -213,7 +215,8 @@ const KEYS: &[Key] = &[
         Kind::Text,
         "",
         "IP addresses and CIDR ranges from which `fencepost mirror` may create, fill and promote \
-         mirror topics, in addition to the broker's own host. Comma-separated.",
+         mirror topics, in addition to the broker's own host. Comma-separated. With an authorizer, \
+         ACLs decide instead.",
     ),
     Key {
         aliases: &["log.dir", "data.dir"],

@@ -42,7 +42,7 @@ pub(super) fn listeners(
 
 /// Listeners that are right, and everything that is wrong with the others: what Kafka refuses too,
 /// bad forms, names or ports twice, a name without a protocol, and 0.0.0.0 as an address for
-/// clients; also every protocol but PLAINTEXT.
+/// clients.
 pub(super) fn judged(
     settings: &Settings,
     hostname: impl Fn() -> Option<String>,
@@ -229,7 +229,7 @@ fn names(list: &str) -> BTreeSet<String> {
         .collect()
 }
 
-fn protocols(settings: &Settings) -> Result<BTreeMap<String, String>, ConfigError> {
+pub(super) fn protocols(settings: &Settings) -> Result<BTreeMap<String, String>, ConfigError> {
     let key = "listener.security.protocol.map";
     let text = settings.get(key).value;
     let items = text
@@ -253,10 +253,10 @@ fn check_protocol(
     protocols: &BTreeMap<String, String>,
 ) -> Result<(), ConfigError> {
     match protocols.get(name).map(String::as_str) {
-        Some("PLAINTEXT") => Ok(()),
+        Some("PLAINTEXT" | "SSL" | "SASL_PLAINTEXT" | "SASL_SSL") => Ok(()),
         Some(other) => Err(settings.refuse(
-            "listeners",
-            format!("PLAINTEXT only; listener {name} uses {other}, which is not supported"),
+            "listener.security.protocol.map",
+            format!("a map to PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL, but {name} has {other}"),
         )),
         None => Err(settings.refuse(
             "listeners",

@@ -16,6 +16,7 @@ mod properties;
 mod providers;
 mod retention;
 mod rules;
+pub(crate) mod security;
 mod services;
 mod settings;
 mod sources;
@@ -40,6 +41,9 @@ pub(crate) use self::cluster::ClusterConfig;
 pub use self::listeners::{Endpoint, ListenerConfig};
 pub use self::properties::parse as parse_properties;
 pub use self::rules::{CompactionRules, RetentionRules, TimestampType, TopicRules, WHOLE};
+// For the `fencepost` command and the fuzz targets.
+#[doc(hidden)]
+pub use self::security::{jaas, keystore, principal, users};
 pub use self::services::{BrokerConfig, CleanerConfig, Limits, StoreKind};
 pub(crate) use self::settings::check_value;
 pub use self::settings::{ConfigError, Origin, Setting, Settings, Unuse, Unused};
@@ -123,9 +127,11 @@ impl Config {
             "" => data_dir.join("index"),
             given => PathBuf::from(given),
         };
+        let listeners = listeners::listeners(settings, hostname)?;
+        let security = security::SecurityConfig::new(settings, &listeners)?;
         Ok(Self {
             broker_id: BrokerId(settings.number("node.id")?),
-            listeners: listeners::listeners(settings, hostname)?,
+            listeners,
             admin: admin(settings, admin_token.is_some())?,
             admin_token,
             enable_faults: settings.is("enable.faults"),
@@ -161,7 +167,7 @@ impl Config {
                 _ => LogFormat::Auto,
             },
             log_filter: settings.get("logging.filter").value,
-            warnings: settings.warnings().to_vec(),
+            warnings: [settings.warnings(), &security.warnings].concat(),
         })
     }
 

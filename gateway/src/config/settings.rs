@@ -6,6 +6,7 @@ use std::fmt;
 use super::keys::{self, Key, Kind, kafka, ranges};
 use super::listeners;
 use super::providers::{self, Providers};
+use super::security::{self, Given};
 use super::store::{Password, hide_password};
 use super::topic_config::keys::ConfigType;
 
@@ -158,6 +159,7 @@ pub struct Settings {
     providers: BTreeMap<String, String>,
     warnings: Vec<String>,
     pub(super) store_password: Option<Password>,
+    pub(super) security: Given,
 }
 
 impl Settings {
@@ -171,7 +173,13 @@ impl Settings {
                 return;
             }
         }
-        let ignored = keys::ignored_because(name);
+        if Given::takes(name) {
+            self.security.set(name, value, origin.clone());
+            if Given::is_of_listener(name) {
+                return;
+            }
+        }
+        let (value, ignored) = (security::shown(name, value), keys::ignored_because(name));
         if let (Some(key), None) = (keys::find(name), ignored) {
             return self.set_used(key, name, value, origin);
         }
@@ -223,8 +231,10 @@ impl Settings {
         for Setting { value, .. } in self.ignored.values_mut() {
             *value = providers.resolve(value).unwrap_or_else(|_| value.clone());
         }
+        self.security.resolve(|value| providers.resolve(value));
         for (name, setting) in self.given.clone() {
             match providers.resolve(&setting.value) {
+                Err(_) if Given::takes(name) => {}
                 Ok(value) if value == setting.value => {}
                 Ok(value) => {
                     self.given.remove(name);
@@ -299,6 +309,11 @@ impl Settings {
     /// Every value that was given and is used, in order of keys.
     pub fn all_given(&self) -> impl Iterator<Item = (&'static str, &Setting)> {
         self.given.iter().map(|(name, setting)| (*name, setting))
+    }
+
+    /// The TLS and SASL keys that were given for single listeners. Secrets are masked.
+    pub fn of_listeners(&self) -> impl Iterator<Item = (&str, Setting)> {
+        self.security.of_listeners()
     }
 
     /// What the user should be told, once each.

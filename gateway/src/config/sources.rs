@@ -62,7 +62,15 @@ pub fn read_file(settings: &mut Settings, path: &Path, form: FileForm) -> Result
     let text = read_text(path, FILE_MIB_MAX).map_err(|error| fail(error.to_string()))?;
     let name = path.display().to_string();
     if form == FileForm::Properties {
-        for (line, key, value) in properties::parse(&text).map_err(fail)? {
+        let mut entries = properties::parse(&text).map_err(fail)?.into_iter();
+        while let Some((line, key, value)) = entries.next() {
+            // Without backslashes, the lines of a private key would be shown as unknown keys.
+            if value.contains("-----BEGIN") && !value.contains("-----END") {
+                let mut rest = entries.clone();
+                if rest.any(|(_, key, _)| key.starts_with("-----END")) {
+                    entries = rest;
+                }
+            }
             settings.set(&key, &value, Origin::File(name.clone(), line));
         }
         return Ok(());

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::{ConfigError, Settings, StoreKind};
 
-const HIDDEN: &str = "***";
+pub(super) const HIDDEN: &str = "***";
 
 /// A password that was taken out of the URL, so that no listing or error can show it.
 #[derive(Clone)]

@@ -323,10 +323,6 @@ fn listeners_that_kafka_refuses_are_refused() {
             "PLAINTEXT is used twice",
         ),
         (
-            &[("listeners", "SSL://:1")],
-            "listener SSL uses SSL, which is not supported",
-        ),
-        (
             &[("listeners", "OUT://:1")],
             "add OUT:PLAINTEXT to listener.security.protocol.map",
         ),
@@ -383,7 +379,7 @@ fn every_wrong_listener_is_named() {
         "2 is used twice",
         "X is advertised but missing",
         "Y is advertised but missing",
-        "SSL uses SSL",
+        "SSL://HOST:1 with a host",
         "OUT:PLAINTEXT",
         "PLAINTEXT would advertise 0.0.0.0",
     ];

@@ -66,7 +66,7 @@ pub(crate) fn handle(
             ApiResponse::AddPartitionsToTxn(Box::new(response))
         });
     }
-    if !txn_request::is_from_cluster(context) {
+    if !txn_request::is_from_cluster(&broker, context) {
         let code = ResponseError::ClusterAuthorizationFailed.code();
         let response = AddPartitionsToTxnResponse::default().with_error_code(code);
         return Staged::Now(ApiResponse::AddPartitionsToTxn(Box::new(response)));

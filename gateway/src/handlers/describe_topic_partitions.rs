@@ -6,6 +6,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use coordinator::machine::acl::Operation::Describe;
+use coordinator::machine::acl::Resource::Topic;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_topic_partitions_request::Cursor as Asked;
 use kafka_protocol::messages::describe_topic_partitions_response::{
@@ -21,6 +23,7 @@ use super::shared::operations;
 use crate::broker::{Broker, HostedTopic};
 use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::security::Access;
 
 /// Kafka's default of `max.request.partition.size.limit`.
 const PAGE_MAX: i32 = 2000;
@@ -30,9 +33,10 @@ pub(crate) fn handle(
     context: &RequestContext,
     request: DescribeTopicPartitionsRequest,
 ) -> Staged<ApiResponse> {
+    let access = broker.access(context);
     bounded(broker, context, move |broker| {
         let response = match plan(broker, &request) {
-            Ok(plan) => page(broker, &plan),
+            Ok(plan) => page(broker, &plan, &access),
             Err(code) => refused(&request, code),
         };
         ApiResponse::DescribeTopicPartitions(Box::new(response.into()))
@@ -104,14 +108,20 @@ fn refused(
     response
 }
 
-fn page(broker: &Broker, plan: &Plan) -> DescribeTopicPartitionsResponse {
+fn page(broker: &Broker, plan: &Plan, access: &Access) -> DescribeTopicPartitionsResponse {
     let mut response = DescribeTopicPartitionsResponse::default();
     response.next_cursor = None;
     let mut left = plan.limit;
-    for name in &plan.names {
+    let is_shown = |name: &&StrBytes| !plan.all || access.has(Describe, Topic, name);
+    for name in plan.names.iter().filter(is_shown) {
         if left == 0 {
             response.next_cursor = Some(cursor(name, 0));
             break;
+        }
+        if !access.may(Describe, Topic, name) {
+            let denied = ResponseError::TopicAuthorizationFailed;
+            response.topics.push(missing(name.clone(), denied));
+            continue;
         }
         let Some(topic) = broker.topic_by_name(name) else {
             if !plan.all {
@@ -131,6 +141,10 @@ fn page(broker: &Broker, plan: &Plan) -> DescribeTopicPartitionsResponse {
             response.next_cursor = Some(cursor(name, next));
             break;
         }
+    }
+    for topic in &mut response.topics {
+        let name = topic.name.as_ref().map_or("", |name| name);
+        topic.topic_authorized_operations = access.operations(operations::TOPIC, Topic, name);
     }
     response
 }
@@ -172,7 +186,6 @@ fn describe(
     let mut topic = DescribeTopicPartitionsResponseTopic::default();
     topic.name = Some(TopicName(hosted.name.clone()));
     topic.topic_id = hosted.id;
-    topic.topic_authorized_operations = operations::TOPIC;
     let routing = broker.routing();
     let slots = (0_i32..).zip(&hosted.partitions).skip(from).take(limit);
     for (index, slot) in slots {

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator::machine::acl::{Operation, Resource};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::protocol::StrBytes;
@@ -83,6 +84,9 @@ pub(crate) fn handle(
     let parked = kept.as_ref().and_then(|_| context.admitted.parked());
     let is_parked = parked.is_some();
     let held = parked.unwrap_or_else(|| context.admitted.clone());
+    let access = broker.access(context);
+    let is_replica = request.replica_id.0 >= 0 || request.replica_state.replica_id.0 >= 0;
+    let of_replica = is_replica.then(|| access.may_on_cluster(Operation::ClusterAction));
     let broker = broker.clone();
     let frame = Frame {
         version: context.version,
@@ -95,6 +99,12 @@ pub(crate) fn handle(
         let mut targets: Vec<Target> = wishes
             .map(|wish| Target::new(&broker, wish, by_id))
             .collect();
+        if access.is_restricted() {
+            let may_read = |name: &str| access.may(Operation::Read, Resource::Topic, name);
+            deny(&mut targets, by_id, |name| {
+                of_replica.unwrap_or_else(|| may_read(name))
+            });
+        }
         let wanted = (!is_parked).then_some(&held);
         let mut look = poll(&broker, &mut targets, limits, wanted).await;
         confirm_resets(&broker, &targets, &mut look.replies).await;
@@ -121,6 +131,24 @@ pub(crate) fn handle(
         Staged::Parked(answer)
     } else {
         Staged::Later(answer)
+    }
+}
+
+/// Fails the targets that may not be read, including those that only the session names.
+fn deny(targets: &mut [Target], by_id: bool, is_allowed: impl Fn(&str) -> bool) {
+    let same = |a: &Target, b: &Target| {
+        let named = |it: &Target| (it.key.topic_id, it.topic.is_some());
+        named(a) == named(b) && a.key.name == b.key.name
+    };
+    for of_topic in targets.chunk_by_mut(same) {
+        let first = &of_topic[0];
+        let name = first.topic.as_ref().map(|it| &it.name);
+        let name = name.or((!by_id).then_some(&first.key.name));
+        if name.is_some_and(|name| !is_allowed(name)) {
+            for it in of_topic {
+                (it.topic, it.partition) = (None, Err(ResponseError::TopicAuthorizationFailed));
+            }
+        }
     }
 }
 

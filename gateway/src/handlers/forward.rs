@@ -1,27 +1,28 @@
-//! Changes of topics, configs and features in a cluster. Any broker accepts them, and forwards each
-//! whole request to the controller, so that concurrent edits are applied one after the other.
+//! Changes of topics, configs, features, ACLs and users in a cluster. Any broker accepts them, and
+//! forwards each whole request to the controller, so that concurrent edits are applied in turn.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::{Bytes, BytesMut};
+use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages as kp;
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 
+use super::shared::failed::failed;
 use super::text;
 use crate::broker::link::message::{Forwarded, Request, Response};
 use crate::broker::link::{Link, PEER_WAIT};
 use crate::broker::{Broker, PeerError};
-use crate::protocol::admitted::Admitted;
-use crate::protocol::api::{ApiRequest, ApiResponse, ConnectionContext, RequestContext, Staged};
-use crate::protocol::turns::Turns;
+use crate::protocol::api::{ApiRequest, ApiResponse, RequestContext, Staged};
 use crate::protocol::wire::codec;
 
 /// How long a request waits for a controller, which is longer than an election takes, and then for
 /// its response.
 const PATIENCE: Duration = Duration::from_secs(15);
+const UNKNOWN: &str = "The controller did not respond; the change may have been applied.";
 const RETRY: Duration = Duration::from_millis(100);
 
 /// Defines the conversions for the APIs that only the controller serves.
@@ -63,7 +64,10 @@ forwarded!(
     CreatePartitions,
     AlterConfigs,
     IncrementalAlterConfigs,
-    UpdateFeatures
+    UpdateFeatures,
+    CreateAcls,
+    DeleteAcls,
+    AlterUserScramCredentials
 );
 
 fn encode(body: &impl Encodable, version: i16) -> Option<String> {
@@ -88,7 +92,7 @@ pub(super) fn handle(
             Some(link) => ask_controller(&broker, link, &context, &request).await,
             None => None,
         };
-        response.unwrap_or_else(|| timed_out(&request))
+        response.unwrap_or_else(|| failed(&request, ResponseError::RequestTimedOut, UNKNOWN))
     }))
 }
 
@@ -178,13 +182,13 @@ async fn as_controller(
 ) -> Option<ApiResponse> {
     // A new controller may not serve its predecessor's last changes yet.
     broker.catch_up().await;
-    let before = broker.assignment_version();
+    let before = (broker.assignment_version(), link.node().security());
     let response = match super::handle(broker, context, request).await {
         Staged::Now(response) => response,
         Staged::Later(response) => response.await,
         _ => return None,
     };
-    if broker.assignment_version() != before {
+    if broker.assignment_version() != before.0 || link.node().security().differs(&before.1) {
         link.call_all(&Request::CatchUp).await;
     }
     Some(response)
@@ -201,80 +205,9 @@ pub(super) async fn serve(broker: &Arc<Broker>, forwarded: Forwarded) -> Option<
     let (body, version) = (STANDARD.decode(forwarded.body).ok()?, forwarded.version);
     let request = codec::decode(forwarded.key, version, body.into()).ok();
     let request = request.filter(is_forwarded)?;
-    let context = RequestContext {
-        connection: Arc::new(ConnectionContext {
-            id: 0,
-            peer: forwarded.client,
-            local: None,
-            listener: 0,
-            software: OnceLock::new(),
-            turns: Turns::default(),
-        }),
-        version,
-        client_id: forwarded.client_id.as_deref().map(text),
-        received: broker.env().clock.monotonic(),
-        admitted: Admitted::default(),
-    };
+    let now = broker.env().clock.monotonic();
+    let mut context = RequestContext::internal(forwarded.client, version, now);
+    context.client_id = forwarded.client_id.as_deref().map(text);
     let response = as_controller(broker, link, &context, request).await?;
     encode_response(&response, version).map(Response::Forwarded)
-}
-
-/// REQUEST_TIMED_OUT.
-const CODE: i16 = 7;
-const WHY: &str = "The controller did not respond; the change may have been applied.";
-
-/// The response to a request whose outcome is unknown.
-fn timed_out(request: &ApiRequest) -> ApiResponse {
-    /// A response with one failed result for each item; `fill` copies what identifies the item.
-    macro_rules! failed {
-        ($api:ident . $list:ident, $items:expr, |$result:ident, $item:pat_param| $fill:expr) => {{
-            let mut response = ApiResponse::$api(Box::default());
-            if let ApiResponse::$api(body) = &mut response {
-                for $item in $items {
-                    let $result = body.$list.push_mut(Default::default());
-                    $fill;
-                    ($result.error_code, $result.error_message) = (CODE, Some(text(WHY)));
-                }
-            }
-            response
-        }};
-    }
-    match request {
-        ApiRequest::CreateTopics(it) => {
-            failed!(CreateTopics.topics, &it.topics, |to, of| to.name =
-                of.name.clone())
-        }
-        ApiRequest::CreatePartitions(it) => {
-            failed!(CreatePartitions.results, &it.topics, |to, of| to.name =
-                of.name.clone())
-        }
-        ApiRequest::DeleteTopics(it) => {
-            let by_name = it
-                .topic_names
-                .iter()
-                .map(|name| (Some(name.clone()), uuid::Uuid::nil()));
-            let all = by_name.chain(it.topics.iter().map(|of| (of.name.clone(), of.topic_id)));
-            failed!(DeleteTopics.responses, all, |to, of| (
-                to.name,
-                to.topic_id
-            ) = of)
-        }
-        ApiRequest::AlterConfigs(it) => failed!(AlterConfigs.responses, &it.resources, |to, of| {
-            (to.resource_type, to.resource_name) = (of.resource_type, of.resource_name.clone());
-        }),
-        ApiRequest::IncrementalAlterConfigs(it) => {
-            failed!(
-                IncrementalAlterConfigs.responses,
-                &it.resources,
-                |to, of| {
-                    (to.resource_type, to.resource_name) =
-                        (of.resource_type, of.resource_name.clone());
-                }
-            )
-        }
-        _ => {
-            let response = kp::UpdateFeaturesResponse::default().with_error_code(CODE);
-            ApiResponse::UpdateFeatures(Box::new(response.with_error_message(Some(text(WHY)))))
-        }
-    }
 }

@@ -8,6 +8,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use coordinator::machine::acl::Operation::Describe;
+use coordinator::machine::acl::{CLUSTER, Resource};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::{
@@ -22,9 +24,11 @@ use super::{bounded, forward, in_turn};
 use crate::broker::{Broker, HostedTopic, NoTopic, Routing};
 use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::security::Access;
 
 /// First version that can ask for a topic by its id, and whose answers may be without a name.
 const BY_ID: i16 = 12;
+const DENIED: ResponseError = ResponseError::TopicAuthorizationFailed;
 
 /// What is asked for.
 #[derive(Debug, Clone)]
@@ -38,6 +42,9 @@ struct Asked {
     of_cluster: bool,
     /// Whether it is told what the client may do with each topic.
     of_topics: bool,
+    /// Whether a missing topic is created.
+    creates: bool,
+    access: Access,
 }
 
 pub(crate) fn handle(
@@ -56,13 +63,15 @@ pub(crate) fn handle(
         listener: context.connection.listener,
         of_cluster: request.include_cluster_authorized_operations,
         of_topics: request.include_topic_authorized_operations,
+        creates: may_create && broker.config().auto_create_topics,
+        access: broker.access(context),
     };
     if version < BY_ID && asked.topics.iter().flatten().any(is_by_id) {
         return Staged::Now(refused(&asked));
     }
     // In a cluster, another broker may have just created what this one does not know.
     let is_behind = broker.cluster_link().is_some() && lacks_any(broker, &asked);
-    if !is_behind && missing_names(broker, &asked, may_create).is_empty() {
+    if !is_behind && missing_names(broker, &asked).is_empty() {
         return bounded(broker, context, move |broker| answer(broker, &asked));
     }
     let (broker, context) = (broker.clone(), context.clone());
@@ -70,7 +79,7 @@ pub(crate) fn handle(
         if is_behind {
             forward::catch_up(&broker).await;
         }
-        let missing = missing_names(&broker, &asked, may_create);
+        let missing = missing_names(&broker, &asked);
         auto_create(&broker, &context, missing).await;
         in_turn(&broker, version, |broker| answer(broker, &asked)).await
     }))
@@ -111,16 +120,17 @@ fn each_once(mut topics: Vec<MetadataRequestTopic>) -> Vec<MetadataRequestTopic>
 }
 
 /// Names that may be created by asking for them.
-fn missing_names(broker: &Broker, asked: &Asked, may_create: bool) -> Vec<StrBytes> {
-    if !may_create || !broker.config().auto_create_topics {
+fn missing_names(broker: &Broker, asked: &Asked) -> Vec<StrBytes> {
+    if !asked.creates {
         return Vec::new();
     }
-    let asked = asked.topics.iter().flatten();
-    asked
+    let (access, topics) = (&asked.access, asked.topics.iter().flatten());
+    topics
         .filter(|topic| topic.topic_id.is_nil())
         .filter_map(|topic| topic.name.as_ref())
         .filter(|name| broker.find_topic(name).err() == Some(NoTopic::Unknown))
         .filter(|name| broker.valid_topic_name(name))
+        .filter(|name| access.has(Describe, Resource::Topic, name) && access.can_create(name))
         .map(|name| name.0.clone())
         .collect()
 }
@@ -137,31 +147,32 @@ fn answer(broker: &Broker, asked: &Asked) -> ApiResponse {
     response.controller_id = routing.admin_target();
     response.cluster_authorized_operations = operations::NOT_GIVEN;
     if asked.of_cluster {
-        response.cluster_authorized_operations = operations::CLUSTER;
+        response.cluster_authorized_operations =
+            (asked.access).operations(operations::CLUSTER, Resource::Cluster, CLUSTER);
     }
     response.topics = match &asked.topics {
         None => {
-            let topics = broker.topics();
+            let mut topics = broker.topics();
+            topics.retain(|topic| asked.access.has(Describe, Resource::Topic, &topic.name));
             let topics = topics.iter().map(|topic| describe(&routing, topic));
             topics.collect()
         }
         Some(topics) => {
             let topics = topics
                 .iter()
-                .map(|topic| one(broker, &routing, topic, asked.version));
+                .map(|topic| one(broker, &routing, topic, asked));
             topics.collect()
         }
     };
     // Also of a name that is not there, but not of an id.
-    let named = response.topics.iter_mut().filter(|topic| is_named(topic));
-    for topic in named.filter(|_| asked.of_topics) {
-        topic.topic_authorized_operations = operations::TOPIC;
+    for topic in response.topics.iter_mut().filter(|_| asked.of_topics) {
+        let name = topic.name.as_ref().filter(|name| !name.is_empty());
+        if let Some(name) = name.filter(|_| topic.error_code != DENIED.code()) {
+            let allowed = (asked.access).operations(operations::TOPIC, Resource::Topic, name);
+            topic.topic_authorized_operations = allowed;
+        }
     }
     ApiResponse::Metadata(Box::new(response.into()))
-}
-
-fn is_named(topic: &MetadataResponseTopic) -> bool {
-    topic.name.as_ref().is_some_and(|name| !name.is_empty())
 }
 
 /// Whether a topic is asked for as only later versions may.
@@ -192,10 +203,13 @@ fn one(
     broker: &Broker,
     routing: &Routing<'_>,
     asked: &MetadataRequestTopic,
-    version: i16,
+    all: &Asked,
 ) -> MetadataResponseTopic {
+    let (access, version) = (&all.access, all.version);
+    let is_denied = |name: &str| !access.may(Describe, Resource::Topic, name);
     if !asked.topic_id.is_nil() {
         return match broker.topic_by_id(asked.topic_id) {
+            Some(topic) if is_denied(&topic.name) => unknown(None, topic.id, DENIED, version),
             Some(topic) => describe(routing, &topic),
             None => unknown(None, asked.topic_id, ResponseError::UnknownTopicId, version),
         };
@@ -204,7 +218,9 @@ fn one(
         return unknown(None, Uuid::nil(), ResponseError::InvalidRequest, version);
     };
     let code = match broker.find_topic(name) {
+        _ if is_denied(name) => DENIED,
         Ok(topic) => return describe(routing, &topic),
+        Err(NoTopic::Unknown) if all.creates && !access.may_create(name) => DENIED,
         Err(_) if !broker.valid_topic_name(name) => ResponseError::InvalidTopicException,
         Err(reason) => error_code::no_topic_in_metadata(reason),
     };

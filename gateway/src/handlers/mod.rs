@@ -1,6 +1,7 @@
 //! One file for each Kafka API. A handler turns a decoded request into a response by calling the
 //! broker; it never writes to a connection. `error_code` maps the broker's errors to Kafka's codes.
 
+mod acls;
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
 mod alter_configs;
@@ -45,10 +46,11 @@ mod offset_for_leader_epoch;
 mod peer;
 mod produce;
 mod security;
-mod shared;
+pub(crate) mod shared;
 mod sync_group;
 mod txn_offset_commit;
 mod update_features;
+mod users;
 mod write_txn_markers;
 
 use std::sync::Arc;
@@ -152,11 +154,13 @@ async fn handle(
         ApiRequest::DescribeTopicPartitions(request) => {
             describe_topic_partitions::handle(broker, context, *request)
         }
-        ApiRequest::DescribeAcls(_) => security::describe_acls(),
-        ApiRequest::CreateAcls(request) => security::create_acls(&request),
-        ApiRequest::DeleteAcls(request) => security::delete_acls(&request),
+        ApiRequest::SaslHandshake(_) => security::handshake(),
+        ApiRequest::SaslAuthenticate(_) => security::authenticate(),
+        ApiRequest::DescribeAcls(request) => acls::describe(broker, *request),
+        ApiRequest::CreateAcls(_) | ApiRequest::DeleteAcls(_) => acls::change(broker, request),
         ApiRequest::DescribeClientQuotas(_) => security::describe_quotas(),
-        ApiRequest::DescribeUserScramCredentials(request) => security::describe_users(*request),
+        ApiRequest::DescribeUserScramCredentials(request) => users::describe(broker, &request),
+        ApiRequest::AlterUserScramCredentials(request) => users::alter(broker, request),
         ApiRequest::DescribeQuorum(request) => describe_quorum::handle(broker, *request),
         ApiRequest::DeleteGroups(request) => delete_groups::handle(broker, context, *request),
         ApiRequest::OffsetDelete(request) => offset_delete::handle(broker, context, &request),

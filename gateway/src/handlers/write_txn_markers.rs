@@ -42,7 +42,7 @@ pub(crate) fn handle(
     context: &RequestContext,
     request: WriteTxnMarkersRequest,
 ) -> Staged<ApiResponse> {
-    let allowed = txn_request::is_from_cluster(context);
+    let allowed = txn_request::is_from_cluster(broker, context);
     let broker = Arc::clone(broker);
     Staged::Later(Box::pin(async move {
         let known = if allowed {

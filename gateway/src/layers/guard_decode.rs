@@ -51,7 +51,7 @@ where
     }
 }
 
-fn decode(raw: RawRequest) -> Result<DecodedRequest, CloseReason> {
+pub(super) fn decode(raw: RawRequest) -> Result<DecodedRequest, CloseReason> {
     let (header, body) = header::decode(&raw.frame)?;
     let request = codec::decode(header.key, header.version, body)?;
     Ok(DecodedRequest {

@@ -2,9 +2,14 @@
 //! belongs here; `stack.rs` sets their order.
 //!
 //! Their futures are named and `Unpin`, because the innermost one is boxed: no layer allocates,
-//! except when an injected fault fires.
+//! except when an injected fault fires or the ACLs change a response.
+
+#[macro_use]
+mod rejection;
 
 pub mod admit;
+pub(crate) mod authenticate;
+pub(crate) mod authorize;
 pub mod dispatch;
 pub(crate) mod faults;
 pub mod guard_decode;

@@ -31,6 +31,11 @@ pub(super) fn for_each(response: &ApiResponse, count: &mut impl FnMut(i16)) {
             r.coordinators.iter().for_each(|c| visit(c.error_code));
         }
         ApiResponse::ApiVersions(r) => visit(r.error_code),
+        ApiResponse::SaslHandshake(r) => visit(r.error_code),
+        ApiResponse::SaslAuthenticate(r) => visit(r.error_code),
+        ApiResponse::AlterUserScramCredentials(r) => {
+            r.results.iter().for_each(|r| visit(r.error_code));
+        }
         ApiResponse::CreateTopics(r) => r.topics.iter().for_each(|t| visit(t.error_code)),
         ApiResponse::DeleteTopics(r) => r.responses.iter().for_each(|t| visit(t.error_code)),
         ApiResponse::InitProducerId(r) => visit(r.error_code),

@@ -8,6 +8,8 @@ mod compaction;
 mod copies;
 mod errors;
 mod history;
+mod log_limit;
+mod security;
 mod store;
 mod txns;
 
@@ -27,6 +29,8 @@ use store_adapter::store::{LogStore, StoreError};
 use store_adapter::volume::SyncCounters;
 
 use self::copies::{HistoryMetrics, JournalMetrics, OffsetMetrics, VolumeMetrics};
+pub use self::log_limit::LogLimit;
+pub(crate) use self::security::SecurityMetrics;
 use crate::protocol::api::{ApiResponse, api_table};
 pub use crate::protocol::error_name::name as error_name;
 
@@ -287,6 +291,11 @@ impl Metrics {
 
     pub(crate) fn with_transactions(mut self, txns: &TxnMetrics) -> Self {
         txns.register(&mut self.registry);
+        self
+    }
+
+    pub(crate) fn with_security(mut self, security: &SecurityMetrics) -> Self {
+        security.register(&mut self.registry);
         self
     }
 

@@ -8,14 +8,21 @@
 //! What a buffer holds of the budget lives as long as the buffer: with the frames that were cut
 //! from it, and with the beginning of a next one that lies in it. Idle connections hold no buffer.
 
+use std::future::poll_fn;
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use store_adapter::runtime::Clock;
+use tokio::io::{AsyncReadExt as _, BufReader, ReadHalf};
+use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedReadHalf;
+use tokio_rustls::server::TlsStream;
+use tokio_util::either::Either;
 
 use crate::protocol::admitted::Admitted;
 use crate::protocol::request_budget::{self, Admission, Parts, Shares};
@@ -115,10 +122,14 @@ pub struct Frame {
     pub admitted: Admitted,
 }
 
+/// A client's connection with TLS.
+pub(super) type Encrypted = Box<TlsStream<BufReader<TcpStream>>>;
+type Source = Either<OwnedReadHalf, ReadHalf<Encrypted>>;
+
 /// Reads frames from one connection.
 #[derive(Debug)]
 pub struct FrameReader {
-    half: OwnedReadHalf,
+    half: Source,
     buffer: BytesMut,
     /// Bytes that the buffer may have: those that were admitted, or that need no admission.
     room: usize,
@@ -139,8 +150,8 @@ pub struct FrameReader {
 
 impl FrameReader {
     /// Reads from `half`; no frame may have more than `frame_max` bytes (or the limit of its api).
-    pub(crate) fn new(
-        half: OwnedReadHalf,
+    pub(super) fn new(
+        half: Source,
         frame_max: usize,
         admission: Arc<Admission>,
         clock: Arc<dyn Clock>,
@@ -302,27 +313,29 @@ impl FrameReader {
     /// Reads once, up to what is admitted; the frame probably has `expected` bytes if it has not
     /// begun. 0 is the end of the stream. May be dropped: nothing is lost.
     async fn fill(&mut self, expected: usize) -> io::Result<usize> {
-        loop {
-            self.half.readable().await?;
-            if self.room == 0 {
-                self.read_ahead(expected);
-            }
-            let left = self.room.saturating_sub(self.buffer.len());
-            match self.half.try_read_buf(&mut (&mut self.buffer).limit(left)) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    // Readiness is a hint. An idle connection must not hold the room made for it.
-                    if self.buffer.is_empty() {
-                        self.let_go();
-                    }
-                }
-                done => {
-                    if done.as_ref().is_ok_and(|bytes| *bytes > 0) {
-                        self.pace.came(self.clock.monotonic());
-                    }
-                    return done;
-                }
-            }
+        poll_fn(|cx| self.poll_fill(cx, expected)).await
+    }
+
+    fn poll_fill(&mut self, cx: &mut Context<'_>, expected: usize) -> Poll<io::Result<usize>> {
+        if let Either::Left(half) = &self.half {
+            ready!(half.as_ref().poll_read_ready(cx))?;
         }
+        if self.room == 0 {
+            self.read_ahead(expected);
+        }
+        let left = self.room.saturating_sub(self.buffer.len());
+        let read = pin!(self.half.read_buf(&mut (&mut self.buffer).limit(left))).poll(cx);
+        match &read {
+            // An idle connection must not hold the room made for it.
+            Poll::Pending if self.buffer.is_empty() => self.let_go(),
+            Poll::Ready(Ok(1..)) => self.pace.came(self.clock.monotonic()),
+            // Many TLS clients close without saying so. Frames show whether anything was cut off.
+            Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
+                return Poll::Ready(Ok(0));
+            }
+            _ => {}
+        }
+        read
     }
 
     /// A buffer for a frame that has not begun: for all that it probably has, if there is room for
@@ -393,7 +406,7 @@ impl FrameReader {
 mod tests {
     use store_adapter::runtime::Env;
     use tokio::io::AsyncWriteExt;
-    use tokio::net::{TcpListener, TcpStream};
+    use tokio::net::TcpListener;
 
     use super::*;
     use crate::protocol::request_budget::ByteBudget;
@@ -406,6 +419,7 @@ mod tests {
         let (half, _write) = listener.accept().await.unwrap().0.into_split();
         let admission = Admission::new(ByteBudget::new(1 << 20));
         let (clock, pace) = (Env::real().clock, Arc::new(Pace::default()));
+        let half = Either::Left(half);
         let mut frames = FrameReader::new(half, 1 << 20, admission, clock, Arc::clone(&pace));
         assert_eq!(pace.came_ms(), 0);
         client.write_all(&[0]).await.unwrap();

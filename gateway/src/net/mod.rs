@@ -2,6 +2,7 @@
 //! belongs here. It passes each frame to the stack without decoding its body.
 
 pub mod connection;
+mod entrance;
 pub mod frame;
 pub mod order;
 pub(crate) mod peer;

@@ -20,9 +20,11 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 pub use crate::config::Limits;
-use crate::net::connection::{self, Activity, Contended, Eviction, Shared};
+use crate::net::connection::{self, Activity, Contended, Eviction, Shared, Stream};
+use crate::net::entrance::Entrance;
 use crate::protocol::api::ConnectionContext;
 use crate::protocol::turns::Turns;
+use crate::security::{Security, SessionGuard};
 use crate::stack::Stack;
 
 /// Connections that the kernel holds until they are accepted.
@@ -100,6 +102,7 @@ struct ServerShared {
     env: Env,
     connection: Shared,
     limits: Limits,
+    entrance: Option<Entrance>,
     open: Mutex<Open>,
     next_id: AtomicU64,
     tasks: TaskTracker,
@@ -125,10 +128,22 @@ impl Server {
         connection: Shared,
         limits: Limits,
     ) -> Self {
+        Self::start_secured(listeners, (stack, None), env, connection, limits)
+    }
+
+    /// The same, with TLS and SASL on the listeners that have them.
+    pub(crate) fn start_secured(
+        listeners: Vec<Listener>,
+        (stack, security): (&Stack, Option<Arc<Security>>),
+        env: &Env,
+        connection: Shared,
+        limits: Limits,
+    ) -> Self {
         let shared = Arc::new(ServerShared {
             env: env.clone(),
             connection,
             limits,
+            entrance: security.and_then(|it| Entrance::new(it, &*env.runtime)),
             open: Mutex::new(Open::default()),
             next_id: AtomicU64::new(1),
             tasks: TaskTracker::new(),
@@ -276,14 +291,30 @@ fn open(
         software: OnceLock::new(),
         turns: Turns::of(admitted.activity.ending()),
     });
-    let (reader, writer) = connection::tasks(
-        stream,
-        context,
-        stack.clone(),
-        &shared.connection,
-        &admitted.activity,
-    );
-    let admitted = Arc::new(admitted);
+    let (server, stack) = (Arc::clone(shared), stack.clone());
+    if !(shared.entrance.as_ref()).is_some_and(|it| it.guards(listener)) {
+        return serve((Stream::Left(stream), None), context, stack, admitted);
+    }
+    shared.spawn("connection-entrance", async move {
+        let stop = server.stop_accepting.child_token();
+        if let Some(entrance) = &server.entrance
+            && let Some((stream, session)) = entrance.admit(stream, (&context, &stack), stop).await
+        {
+            serve((stream, Some(session)), context, stack, admitted);
+        }
+    });
+}
+
+fn serve(
+    (stream, session): (Stream, Option<SessionGuard>),
+    context: Arc<ConnectionContext>,
+    stack: Stack,
+    admitted: Admitted,
+) {
+    let (shared, activity) = (Arc::clone(&admitted.server), &admitted.activity);
+    let (reader, writer) =
+        connection::stream_tasks(stream, context, stack, &shared.connection, activity);
+    let admitted = Arc::new((admitted, session));
     let place = Arc::clone(&admitted);
     shared.spawn("connection-reader", async move {
         reader.await;

@@ -134,6 +134,27 @@ pub struct RequestContext {
     pub admitted: Admitted,
 }
 
+impl RequestContext {
+    /// For a request that needs no authorization: the broker's own, or one that another broker
+    /// forwarded for `client`.
+    pub(crate) fn internal(client: Option<SocketAddr>, version: i16, now: Duration) -> Self {
+        Self {
+            connection: Arc::new(ConnectionContext {
+                id: 0,
+                peer: client,
+                local: None,
+                listener: 0,
+                software: OnceLock::new(),
+                turns: Turns::default(),
+            }),
+            version,
+            client_id: None,
+            received: now,
+            admitted: Admitted::default(),
+        }
+    }
+}
+
 /// Where a decoded request goes: the broker in production, a double in tests of the shell.
 pub trait ApiService: Clone + Send + Sync + 'static {
     /// Orders the request; the first stage is the returned future. It must not wait for anything
@@ -211,6 +232,9 @@ macro_rules! api_list {
                  from v6.";
             ListGroups, 16, 0..=5, 0, kp::ListGroupsRequest, Wide<kp::ListGroupsResponse>,
                 "Filters by state from v4 and by type from v5.";
+            SaslHandshake, 17, 0..=1, 0, kp::SaslHandshakeRequest, kp::SaslHandshakeResponse,
+                "Offers PLAIN, SCRAM-SHA-256 and SCRAM-SHA-512. After v0, tokens are sent without \
+                 a request header.";
             ApiVersions, 18, 0..=4, 0, kp::ApiVersionsRequest, kp::ApiVersionsResponse,
                 "An unknown version gets UNSUPPORTED_VERSION (35) in a v0 response (KIP-511).";
             CreateTopics, 19, 2..=7, 2, kp::CreateTopicsRequest, kp::CreateTopicsResponse,
@@ -231,8 +255,8 @@ macro_rules! api_list {
                 "Epoch boundaries are read from the batches in the log.";
             AddPartitionsToTxn, 24, 0..=5, 0,
                 kp::AddPartitionsToTxnRequest, kp::AddPartitionsToTxnResponse,
-                "v4 and v5 are broker-to-broker versions. Requests in these versions from another \
-                 host get CLUSTER_AUTHORIZATION_FAILED (31).";
+                "v4 and v5 are broker-to-broker versions. Without an authorizer, requests in these \
+                 versions from another host get CLUSTER_AUTHORIZATION_FAILED (31).";
             AddOffsetsToTxn, 25, 0..=4, 0,
                 kp::AddOffsetsToTxnRequest, kp::AddOffsetsToTxnResponse,
                 "Durably adds the group to the transaction.";
@@ -242,7 +266,8 @@ macro_rules! api_list {
                  but the commit or abort still takes effect.";
             WriteTxnMarkers, 27, 1..=1, 1,
                 kp::WriteTxnMarkersRequest, kp::WriteTxnMarkersResponse,
-                "Requests from another host get CLUSTER_AUTHORIZATION_FAILED (31). Returns \
+                "Without an authorizer, requests from another host get \
+                 CLUSTER_AUTHORIZATION_FAILED (31). Returns \
                  CONCURRENT_TRANSACTIONS (51) while a coordinator is still completing the \
                  transaction, NOT_LEADER_OR_FOLLOWER (6) while a coordinator is loading, and \
                  COORDINATOR_NOT_AVAILABLE (15) while one is unreachable. v2 is not supported.";
@@ -251,11 +276,11 @@ macro_rules! api_list {
                 "Responds after the offsets are fsynced. They become visible when the transaction \
                  commits.";
             DescribeAcls, 29, 1..=3, 1, kp::DescribeAclsRequest, kp::DescribeAclsResponse,
-                "Returns SECURITY_DISABLED (54): there is no authorizer.";
+                "Without an authorizer, the ACL APIs return SECURITY_DISABLED (54).";
             CreateAcls, 30, 1..=3, 1, kp::CreateAclsRequest, kp::CreateAclsResponse,
-                "Returns SECURITY_DISABLED (54).";
+                "Responds once the ACLs are durable and in effect on every reachable broker.";
             DeleteAcls, 31, 1..=3, 1, kp::DeleteAclsRequest, kp::DeleteAclsResponse,
-                "Returns SECURITY_DISABLED (54).";
+                "An ACL that several filters match is reported under the first.";
             DescribeConfigs, 32, 1..=4, 1,
                 kp::DescribeConfigsRequest, Wide<kp::DescribeConfigsResponse>,
                 "Describes topics and this broker, with every config that Kafka lists. A config's \
@@ -267,6 +292,9 @@ macro_rules! api_list {
                 kp::DescribeLogDirsRequest, Wide<kp::DescribeLogDirsResponse>,
                 "Reports one directory and the size of each partition. v5 is not supported; it \
                  only adds cordoning.";
+            SaslAuthenticate, 36, 0..=2, 0,
+                kp::SaslAuthenticateRequest, kp::SaslAuthenticateResponse,
+                "Supports re-authentication (KIP-368).";
             CreatePartitions, 37, 0..=3, 0,
                 kp::CreatePartitionsRequest, kp::CreatePartitionsResponse,
                 "Responds once the new partitions are available.";
@@ -291,7 +319,10 @@ macro_rules! api_list {
                 "Returns an empty list: there are no quotas.";
             DescribeUserScramCredentials, 50, 0..=0, 0,
                 kp::DescribeUserScramCredentialsRequest, kp::DescribeUserScramCredentialsResponse,
-                "Returns an empty list, or RESOURCE_NOT_FOUND (91) for a named user.";
+                "An unknown user gets RESOURCE_NOT_FOUND (91).";
+            AlterUserScramCredentials, 51, 0..=0, 0,
+                kp::AlterUserScramCredentialsRequest, kp::AlterUserScramCredentialsResponse,
+                "One request may set both mechanisms of a user.";
             DescribeQuorum, 55, 0..=2, 0, kp::DescribeQuorumRequest, kp::DescribeQuorumResponse,
                 "Reports the controller as the only voter.";
             UpdateFeatures, 57, 0..=2, 0,

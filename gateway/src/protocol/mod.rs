@@ -10,6 +10,8 @@ pub mod features;
 pub mod import;
 pub(crate) mod re2;
 pub mod request_budget;
+pub mod sasl;
+pub mod scram;
 pub(crate) mod topic_error;
 pub mod turns;
 pub mod wire;

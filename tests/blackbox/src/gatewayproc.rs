@@ -82,6 +82,10 @@ impl Gateway {
     /// Awaits that the coordinators answer for what the broker has: before, they say 14. Goes on
     /// after a while in which nothing changes: what can't be read keeps them from it.
     fn await_coordinators(&self) {
+        if (self.options.overrides.iter()).any(|it| it == "admin.tls.enable=true") {
+            // The client here has no TLS.
+            return;
+        }
         let mut last = (String::new(), now());
         let answering = || {
             let Ok(ready) = self.get("/readyz?verbose") else {
@@ -259,7 +263,9 @@ fn launch(
     // Records of tests are from whatever year; retention by time is for those that are about it.
     command.args(["--override", "log.retention.ms=-1"]);
     for setting in &options.overrides {
-        command.args(["--override", setting]);
+        // As for Apache Kafka, `{listeners}` stands for the usual one.
+        let setting = setting.replace("{listeners}", &format!("PLAINTEXT://{listen}"));
+        command.args(["--override", &setting]);
     }
     if let Some(server) = &options.server {
         command.args(["--store", &server.url(&Server::name_for(data_dir))]);

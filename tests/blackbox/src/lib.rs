@@ -18,6 +18,7 @@ pub mod oracle;
 pub mod pipes;
 pub mod process;
 pub mod raw;
+pub mod secured;
 pub mod servers;
 pub mod suites;
 pub mod txn_tools;

@@ -55,6 +55,8 @@ func run(args []string) error {
 		return member(args[1], args[2], args[3], args[4], args[5])
 	case len(args) == 6 && args[0] == "pipe":
 		return pipe(args[1], args[2], args[3], args[4], args[5])
+	case len(args) == 5 && args[0] == "secured":
+		return secured(args[1], args[2], args[3], args[4])
 	default:
 		return errors.New("usage: produce BOOTSTRAP TOPIC | " +
 			"consume BOOTSTRAP TOPIC PARTITIONS COUNT | " +

@@ -23,6 +23,7 @@ mod partitions;
 mod rdkafka;
 mod results;
 mod rows;
+mod security;
 mod stall;
 mod start;
 mod stores;
@@ -113,6 +114,8 @@ pub enum Tool {
         #[arg(long, default_value_t = 16)]
         partitions: i32,
     },
+    /// Measures `SASL_SSL` beside Kafka, the cost of ACLs, and a burst of failed sign-ins.
+    Security,
     /// Measures the PostgreSQL and S3 stores beside plain requests to the same server.
     Stores {
         /// Only this one: postgres or s3.
@@ -136,6 +139,7 @@ pub enum Tool {
 pub fn main(args: Args) -> Result<String> {
     match args.tool {
         Some(Tool::Cluster { ref gib }) => cluster::measure(&args, gib),
+        Some(Tool::Security) => security::measure(&args),
         Some(Tool::Console) => console::measure(&args),
         Some(Tool::Migration { mib, partitions }) => migration::measure(&args, mib, partitions),
         Some(Tool::Stores {

@@ -54,8 +54,7 @@ APIs and versions, and [limits.md](limits.md) lists the resource limits.
 
 | Feature | Behavior |
 |---|---|
-| SASL, TLS, delegation tokens | Listeners must be `PLAINTEXT`. Clients are not authenticated. |
-| ACLs | There is no authorizer. The ACL APIs return SECURITY_DISABLED (54). |
+| Kerberos, OAUTHBEARER, delegation tokens | See [Security](security.md#what-is-not-supported). |
 | Quotas | Clients are not throttled, and quotas cannot be set. |
 | `group.protocol=consumer` (KIP-848) | Consumers get UNSUPPORTED_VERSION (35). \
 Use `group.protocol=classic`. |

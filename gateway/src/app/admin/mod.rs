@@ -23,8 +23,10 @@ use store_adapter::runtime::{BoxFuture, Env};
 use store_adapter::volume::SpaceWatch;
 use tokio_util::sync::CancellationToken;
 
+use super::gateway::StartError;
 use crate::broker::link::Link;
 use crate::broker::{Broker, Condition};
+use crate::config::security::SecurityConfig;
 use crate::metrics::Metrics;
 use crate::protocol::request_budget::ByteBudget;
 
@@ -218,6 +220,8 @@ impl Views for Health {
             Check::degraded("disk", disk),
         ];
         checks.extend(self.parts.broker.cluster_link().map(cluster));
+        let problem = self.parts.broker.security().and_then(|it| it.problem());
+        checks.extend(problem.map(|why| Check::degraded("security", Some(why))));
         checks
     }
 
@@ -240,9 +244,14 @@ impl Views for Health {
 }
 
 /// Binds the admin address. Port 0 takes a free one.
-pub(crate) fn bind(address: SocketAddr) -> io::Result<(TcpListener, SocketAddr)> {
-    let listener = TcpListener::bind(address)?;
-    let bound = listener.local_addr()?;
+pub(crate) fn bind(address: SocketAddr) -> Result<(TcpListener, SocketAddr), StartError> {
+    let failed = |source| StartError::Bind {
+        key: "admin.listen",
+        address: address.to_string(),
+        source,
+    };
+    let listener = TcpListener::bind(address).map_err(failed)?;
+    let bound = listener.local_addr().map_err(failed)?;
     Ok((listener, bound))
 }
 
@@ -250,12 +259,12 @@ pub(crate) fn bind(address: SocketAddr) -> io::Result<(TcpListener, SocketAddr)>
 pub(crate) fn serve(
     env: &Env,
     listener: TcpListener,
-    parts: Parts,
+    (parts, security): (Parts, &SecurityConfig),
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
     on_thread(
         env,
-        admin_api::serve(listener, parts, stop.cancelled_owned()),
+        options(security).serve(listener, parts, stop.cancelled_owned()),
     )
 }
 
@@ -264,7 +273,7 @@ pub(crate) fn serve_starting(
     env: &Env,
     listener: TcpListener,
     why: String,
-    token: Option<Token>,
+    (token, security): (Option<Token>, &SecurityConfig),
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
     let clock = Arc::clone(&env.clock);
@@ -273,8 +282,17 @@ pub(crate) fn serve_starting(
     let stop = stop.cancelled_owned();
     on_thread(
         env,
-        admin_api::serve_starting(listener, views, token, sleep, stop),
+        options(security).serve_starting(listener, views, token, sleep, stop),
     )
+}
+
+fn options(security: &SecurityConfig) -> admin_api::Options {
+    let mut options = admin_api::Options::default();
+    options.read_tokens.clone_from(&security.read_tokens);
+    if let Some(tls) = security.admin_tls.clone() {
+        options.tls = Some(Arc::new(move || tls.acceptor()));
+    }
+    options
 }
 
 fn on_thread(

@@ -8,6 +8,7 @@ use gateway::config::{
     Config, ConfigError, FileForm, Origin, Setting, Settings, Unused, read_environment, read_file,
 };
 
+use crate::commands::acl::Acl;
 use crate::commands::completions::Completions;
 use crate::commands::configuration::{CheckConfig, Configuration};
 use crate::commands::consume::Consume;
@@ -21,6 +22,7 @@ use crate::commands::produce::Produce;
 use crate::commands::store::Store;
 use crate::commands::topic::Topic;
 use crate::commands::txn::Txn;
+use crate::commands::user::User;
 use crate::commands::volume::VolumeCommand;
 
 /// Kafka protocol gateway in front of a log store.
@@ -37,6 +39,8 @@ pub(super) struct Arguments {
 pub(super) enum Command {
     /// Run a broker (the default command)
     Serve(Serve),
+    /// Manage ACLs
+    Acl(Acl),
     /// Report what would work, differ or block if a Kafka cluster moved to Fencepost
     Assess(Assess),
     /// Validate a configuration and show the origin and effect of each key that is set
@@ -69,6 +73,8 @@ pub(super) enum Command {
     Topic(Topic),
     /// Inspect and abort transactions
     Txn(Txn),
+    /// Manage SCRAM users
+    User(User),
     /// Compare the topics, records and group offsets of two Kafka clusters
     Verify(Verify),
     /// Test whether a file system is suitable for a data directory
@@ -119,6 +125,9 @@ pub(super) struct Sources {
     /// File containing the token that admin API clients must send (admin.token.file)
     #[arg(long, value_name = "FILE")]
     admin_token_file: Option<String>,
+    /// File of SCRAM users to create if the cluster has never had any (add.scram.file)
+    #[arg(long, value_name = "FILE")]
+    add_scram_file: Option<String>,
     /// Allow fault injection through the admin API (enable.faults)
     #[arg(long)]
     enable_faults: bool,
@@ -217,6 +226,7 @@ impl Sources {
                 "admin.token.file",
                 &self.admin_token_file,
             ),
+            ("--add-scram-file", "add.scram.file", &self.add_scram_file),
             ("--index-dir", "index.dir", &self.index_dir),
             ("--log-format", "logging.format", &self.log_format),
             ("--log", "logging.filter", &self.log),

@@ -41,6 +41,8 @@ fn main() -> ExitCode {
         Command::Store(store) => ask(store.run()),
         Command::Topic(topic) => ask(topic.run()),
         Command::Txn(txn) => ask(txn.run()),
+        Command::Acl(acl) => ask(acl.run()),
+        Command::User(user) => ask(user.run()),
         Command::Assess(assess) => ask(assess.run()),
         Command::Drill(drill) => ask(drill.run()),
         Command::Fault(fault) => ask(fault.run()),

@@ -1,6 +1,6 @@
 //! Keys that are accepted and have no effect.
 
-use super::super::ignored::{NO_CLASSES, NO_REPLICATION, NO_THREADS, PLAINTEXT};
+use super::super::ignored::{NO_CLASSES, NO_REPLICATION, NO_THREADS, UNSUPPORTED};
 use super::{Key, ignored};
 
 pub(super) const KEYS: &[Key] = &[
@@ -13,19 +13,7 @@ pub(super) const KEYS: &[Key] = &[
         "min.insync.replicas",
         "`flush.policy` alone determines when a write is acknowledged",
     ),
-    ignored(
-        "inter.broker.listener.name",
-        "brokers do not connect to each other",
-    ),
-    ignored(
-        "security.inter.broker.protocol",
-        "brokers do not connect to each other",
-    ),
     ignored("process.roles", "every broker can be the controller"),
-    ignored(
-        "authorizer.class.name",
-        "ACLs are not supported; every client has full access",
-    ),
     ignored(
         "queued.max.requests",
         "queued requests are limited by `queued.max.request.bytes`",
@@ -61,9 +49,7 @@ pub(super) const KEYS: &[Key] = &[
     ),
     ignored("create.topic.policy.class.name", NO_CLASSES),
     ignored("alter.config.policy.class.name", NO_CLASSES),
-    ignored("principal.builder.class", NO_CLASSES),
-    ignored("connection.failed.authentication.delay.ms", PLAINTEXT),
-    ignored("connections.max.reauth.ms", PLAINTEXT),
+    ignored("principal.builder.class", UNSUPPORTED),
     ignored(
         "max.connection.creation.rate",
         "only the number of connections is limited, not their rate",

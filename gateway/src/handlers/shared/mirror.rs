@@ -15,10 +15,14 @@ pub(crate) fn authorize(broker: &Broker, context: &RequestContext) -> Result<(),
     let Some(peer) = context
         .connection
         .peer
-        .filter(|_| !is_from_cluster(context))
+        .filter(|_| !is_from_cluster(broker, context))
     else {
         return Ok(());
     };
+    if broker.has_authorizer() {
+        let why = "managing mirror topics needs Alter or ClusterAction on the cluster";
+        return Err(Refusal::new(ResponseError::ClusterAuthorizationFailed, why));
+    }
     let peer = peer.ip().to_canonical();
     let allowed = allowed_hosts(&broker.config().settings).unwrap_or_default();
     if allowed.iter().any(|network| network.contains(&peer)) {

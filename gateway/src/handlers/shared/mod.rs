@@ -1,6 +1,7 @@
 //! Code that the handlers of several APIs share.
 
-pub(super) mod config_resource;
+pub(crate) mod config_resource;
+pub(crate) mod failed;
 pub(super) mod led;
 pub(super) mod mirror;
 pub(super) mod new_offsets;

@@ -1,4 +1,4 @@
-//! What a client may do, as bit fields of operations. Without an authorizer: everything.
+//! The operations that exist on each kind of resource, as bit fields.
 
 /// Not asked for.
 pub(crate) const NOT_GIVEN: i32 = i32::MIN;

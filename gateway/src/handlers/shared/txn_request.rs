@@ -10,6 +10,7 @@ use kafka_protocol::messages::ProducerId;
 use store_adapter::ids;
 use store_adapter::runtime::BoxFuture;
 
+use crate::broker::Broker;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 /// An answer that is begun at once: what it decides is ordered before the next request of the
@@ -51,9 +52,12 @@ pub(crate) fn session(pid: ProducerId, epoch: i16) -> Session {
     }
 }
 
-/// Whether the request may be one of another broker's, or of an administrator: without access rules
-/// that is who reaches the broker from its own host. The simulation has no addresses.
-pub(crate) fn is_from_cluster(context: &RequestContext) -> bool {
+/// Whether the request may be another broker's, or an administrator's. Without an authorizer, that
+/// is a client on the broker's own host. The simulation has no addresses.
+pub(crate) fn is_from_cluster(broker: &Broker, context: &RequestContext) -> bool {
+    if broker.has_authorizer() {
+        return broker.access(context).may_administer();
+    }
     let connection = &context.connection;
     let peer = connection.peer.map(|peer| peer.ip());
     let local = connection.local.map(|local| local.ip());

@@ -1,6 +1,5 @@
 //! Injects faults into decoded requests. Without `enable.faults` it passes every request on.
 
-mod rejection;
 mod rule;
 mod subject;
 
@@ -18,9 +17,9 @@ use store_adapter::ids::{ProducerEpoch, ProducerId};
 use store_adapter::runtime::BoxFuture;
 use tower::{Layer, Service};
 
-use self::rejection::reject;
 use self::rule::{Effect, Rule};
 use self::subject::{Coordinated, Subject};
+use super::rejection::reject;
 use super::request::{DecodedRequest, Ordered};
 use crate::broker::Broker;
 use crate::broker::txns::hold::Holds;

@@ -7,8 +7,8 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::ApiKey;
 use twox_hash::XxHash64;
 
-use super::rejection::REJECTABLE;
 use super::subject::{COORDINATED, Subject, TRANSACTIONAL};
+use crate::layers::rejection::REJECTABLE;
 use crate::protocol::api::api_table;
 use crate::protocol::error_name;
 

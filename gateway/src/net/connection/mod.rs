@@ -13,7 +13,6 @@
 //! a half-closed socket still gets the answers it is owed.
 
 mod activity;
-mod limit;
 mod outgoing;
 mod reader;
 mod sender;
@@ -26,14 +25,14 @@ use futures_util::FutureExt;
 use futures_util::stream::FuturesUnordered;
 use smallvec::SmallVec;
 use store_adapter::runtime::{BoxFuture, Clock};
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncWriteExt, WriteHalf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::OwnedWriteHalf;
 use tokio::sync::mpsc;
+use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 
 pub use activity::{Activity, Contended, Eviction};
-pub use limit::LogLimit;
 pub use sender::Senders;
 
 use self::activity::{Holds, PROGRESS};
@@ -41,8 +40,9 @@ use self::outgoing::Outgoing;
 use self::reader::Reader;
 use crate::layers::observe::Timing;
 use crate::layers::rescue::second_stage;
+pub use crate::metrics::LogLimit;
 use crate::metrics::Metrics;
-use crate::net::frame::FrameReader;
+use crate::net::frame::{Encrypted, FrameReader};
 use crate::net::order::{Line, Settled};
 use crate::protocol::admitted::Admitted;
 use crate::protocol::answer_budget::{AnswerBudget, AnswerRoom};
@@ -85,7 +85,30 @@ pub fn tasks(
     shared: &Shared,
     activity: &Arc<Activity>,
 ) -> (BoxFuture<'static, ()>, BoxFuture<'static, ()>) {
-    let (read, write) = stream.into_split();
+    stream_tasks(Either::Left(stream), context, stack, shared, activity)
+}
+
+/// A client's connection.
+pub(super) type Stream = Either<TcpStream, Encrypted>;
+
+/// The same as [`tasks`], with or without TLS.
+pub(super) fn stream_tasks(
+    stream: Stream,
+    context: Arc<ConnectionContext>,
+    stack: Stack,
+    shared: &Shared,
+    activity: &Arc<Activity>,
+) -> (BoxFuture<'static, ()>, BoxFuture<'static, ()>) {
+    let (read, write) = match stream {
+        Either::Left(plain) => {
+            let (read, write) = plain.into_split();
+            (Either::Left(read), Sink::Plain(Arc::new(write)))
+        }
+        Either::Right(encrypted) => {
+            let (read, write) = tokio::io::split(encrypted);
+            (Either::Right(read), Sink::Encrypted(write))
+        }
+    };
     let (outcomes, queue) = mpsc::channel(PIPELINE_MAX);
     let (line, settled) = Line::new();
     let frames = FrameReader::new(
@@ -106,7 +129,7 @@ pub fn tasks(
         activity: Arc::clone(activity),
     };
     let writer = Writer {
-        half: Arc::new(write),
+        half: write,
         context,
         queue,
         settled,
@@ -227,8 +250,13 @@ impl Batch {
     }
 }
 
+enum Sink {
+    Plain(Arc<OwnedWriteHalf>),
+    Encrypted(WriteHalf<Encrypted>),
+}
+
 struct Writer {
-    half: Arc<OwnedWriteHalf>,
+    half: Sink,
     context: Arc<ConnectionContext>,
     queue: mpsc::Receiver<Owed>,
     settled: Settled,
@@ -335,12 +363,7 @@ impl Writer {
                 progress = 0;
                 self.activity.slow(Some(now));
             }
-            progress += if self.batch.out.is_in_file() {
-                self.send().await?
-            } else {
-                let socket: &TcpStream = (*self.half).as_ref();
-                self.batch.out.write(socket).await?
-            };
+            progress += self.write_some().await?;
             self.activity.touch(now);
         }
         self.activity.blocked(None);
@@ -356,14 +379,19 @@ impl Writer {
         Ok(())
     }
 
-    /// Has sent what the socket takes at once, something at least.
-    async fn send(&mut self) -> io::Result<usize> {
+    /// Writes what the socket takes at once, or prepares the next piece.
+    async fn write_some(&mut self) -> io::Result<usize> {
+        let (out, senders) = (&mut self.batch.out, &self.shared.senders);
+        let half = match &mut self.half {
+            Sink::Plain(half) if out.is_in_file() => half,
+            Sink::Plain(half) => return out.write((**half).as_ref()).await,
+            Sink::Encrypted(half) if !out.is_in_file() => return out.encrypt(half).await,
+            Sink::Encrypted(_) => return senders.send(None, out).await,
+        };
         loop {
-            self.half.writable().await?;
-            let out = std::mem::take(&mut self.batch.out);
-            let (out, sent) = self.shared.senders.send(&self.half, out).await?;
-            self.batch.out = out;
-            let from_files = std::mem::take(&mut self.batch.out.from_files);
+            half.writable().await?;
+            let sent = senders.send(Some(Arc::clone(half)), out).await;
+            let from_files = std::mem::take(&mut out.from_files);
             self.shared.metrics.bytes_from_files.inc_by(from_files);
             match sent {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
@@ -373,10 +401,17 @@ impl Writer {
     }
 
     async fn shutdown(&mut self) -> io::Result<()> {
-        match Arc::get_mut(&mut self.half) {
-            Some(half) => half.shutdown().await,
-            // Dropping the half does the same.
-            None => Ok(()),
+        match &mut self.half {
+            Sink::Plain(half) => match Arc::get_mut(half) {
+                Some(half) => half.shutdown().await,
+                // Dropping the half does the same.
+                None => Ok(()),
+            },
+            Sink::Encrypted(half) => {
+                // The sweeper closes the connection if the client does not read.
+                self.activity.blocked(Some(self.shared.clock.monotonic()));
+                half.shutdown().await.or(Ok(()))
+            }
         }
     }
 }

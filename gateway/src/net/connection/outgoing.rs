@@ -5,7 +5,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 
 use bytes::{Buf, Bytes};
 use smallvec::SmallVec;
-use tokio::io::Interest;
+use tokio::io::{AsyncWrite, AsyncWriteExt as _, Interest};
 use tokio::net::TcpStream;
 
 use crate::protocol::wire::segment::Segment;
@@ -71,23 +71,46 @@ impl Outgoing {
         }
     }
 
-    fn write_now(&mut self, socket: BorrowedFd<'_>) -> io::Result<usize> {
-        let written = {
-            let pieces = self.segments.iter().skip(self.next);
-            let pieces = pieces.map_while(Segment::bytes).take(SLICES_MAX);
-            let slices: SmallVec<[IoSlice<'_>; SLICES_MAX]> =
-                pieces.map(|bytes| IoSlice::new(bytes)).collect();
-            rustix::io::retry_on_intr(|| rustix::io::writev(socket, &slices))?
-        };
-        if written == 0 {
-            return Err(io::ErrorKind::WriteZero.into());
+    /// Reads the next pieces that are in files into memory, until they make `bytes`. Blocks.
+    pub(super) fn load(&mut self, mut bytes: usize) -> io::Result<()> {
+        for segment in self.segments.iter_mut().skip(self.next) {
+            if let (Segment::File(range), 1..) = (&segment, bytes) {
+                bytes = bytes.saturating_sub(range.len());
+                *segment = range.read()?.into();
+            }
         }
-        self.advance(written);
+        Ok(())
+    }
+
+    /// Like [`Outgoing::write`], to a stream that buffers. It is flushed after the last piece.
+    pub(super) async fn encrypt(
+        &mut self,
+        to: &mut (impl AsyncWrite + Unpin),
+    ) -> io::Result<usize> {
+        let written = to.write_vectored(&self.slices()).await?;
+        self.advance(written)?;
+        if self.is_done() {
+            to.flush().await?;
+        }
         Ok(written)
     }
 
+    fn write_now(&mut self, socket: BorrowedFd<'_>) -> io::Result<usize> {
+        let written = rustix::io::retry_on_intr(|| rustix::io::writev(socket, &self.slices()))?;
+        self.advance(written).map(|()| written)
+    }
+
+    fn slices(&self) -> SmallVec<[IoSlice<'_>; SLICES_MAX]> {
+        let pieces = self.segments.iter().skip(self.next);
+        let pieces = pieces.map_while(Segment::bytes).take(SLICES_MAX);
+        pieces.map(|bytes| IoSlice::new(bytes)).collect()
+    }
+
     /// Takes `written` bytes off the pieces in memory.
-    fn advance(&mut self, mut written: usize) {
+    fn advance(&mut self, mut written: usize) -> io::Result<()> {
+        if written == 0 {
+            return Err(io::ErrorKind::WriteZero.into());
+        }
         while let Some(Segment::Bytes(bytes)) = self.segments.get_mut(self.next) {
             if written < bytes.len() {
                 bytes.advance(written);
@@ -96,6 +119,7 @@ impl Outgoing {
             written -= bytes.len();
             self.let_go();
         }
+        Ok(())
     }
 
     /// What is written is let go at once: it may be a large piece of a log, or hold a file open.

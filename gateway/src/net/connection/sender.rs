@@ -44,7 +44,7 @@ struct Inner {
 /// Something to send, and who is told how far it came.
 #[derive(Debug)]
 struct Job {
-    half: Arc<OwnedWriteHalf>,
+    half: Option<Arc<OwnedWriteHalf>>,
     out: Outgoing,
     done: oneshot::Sender<(Outgoing, io::Result<usize>)>,
 }
@@ -64,21 +64,24 @@ impl Senders {
         }))
     }
 
-    /// Sends what the socket takes at once; what is left, and how many bytes went. When this is
-    /// dropped, what was under way goes on until the socket takes no more.
+    /// Sends what the socket takes at once, and returns how many bytes went. Without a socket, it
+    /// reads the next pieces into memory, for TLS. When this is dropped, what was under way goes on
+    /// until the socket takes no more.
     pub(super) async fn send(
         &self,
-        half: &Arc<OwnedWriteHalf>,
-        out: Outgoing,
-    ) -> io::Result<(Outgoing, io::Result<usize>)> {
+        half: Option<Arc<OwnedWriteHalf>>,
+        outgoing: &mut Outgoing,
+    ) -> io::Result<usize> {
         let ended = || io::Error::other("the thread that sends file data has stopped");
         let turn = self.0.turn.fetch_add(1, Ordering::Relaxed);
         let thread = self.0.threads.get(turn % THREADS).ok_or_else(ended)?;
-        let half = Arc::clone(half);
+        let out = std::mem::take(outgoing);
         let (done, sent) = oneshot::channel();
         let job = Job { half, out, done };
         thread.send(job).await.map_err(|_| ended())?;
-        sent.await.map_err(|_| ended())
+        let (out, sent) = sent.await.map_err(|_| ended())?;
+        *outgoing = out;
+        sent
     }
 }
 
@@ -92,7 +95,10 @@ async fn run(mut jobs: mpsc::Receiver<Job>) {
         if done.is_closed() {
             continue;
         }
-        let sent = send((*half).as_ref(), &mut out, || jobs.is_empty());
+        let sent = match &half {
+            Some(half) => send((**half).as_ref(), &mut out, || jobs.is_empty()),
+            None => out.load(TURN).map(|()| 0),
+        };
         // First, so that whoever waits is the only one that has it again.
         drop(half);
         // The connection may have ended.

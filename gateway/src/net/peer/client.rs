@@ -2,17 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use coordinator::service::cluster::{ClusterNode, Member};
 use parking_lot::Mutex;
 use store_adapter::ids::BrokerId;
 use store_adapter::runtime::{BoxFuture, Clock, Env};
+use store_adapter::tls::{Verifier, provider};
 use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
+use tokio_rustls::TlsConnector;
+use tokio_util::either::Either;
 
-use super::handshake::{HANDSHAKE_MAX, Identity};
+use super::handshake::{HANDSHAKE_MAX, Identity, Stream};
 use super::{FRAME_MAX, SILENCE_MAX, read_body, read_head, within, write_frame};
 use crate::broker::{PeerError, PeerTransport};
 
@@ -34,13 +38,15 @@ struct Connection {
 #[derive(Debug)]
 pub(crate) struct PeerClient {
     env: Env,
+    is_encrypted: bool,
     connections: Mutex<BTreeMap<BrokerId, Connection>>,
 }
 
 impl PeerClient {
-    pub(crate) fn new(env: &Env) -> Self {
+    pub(crate) fn new(env: &Env, is_encrypted: bool) -> Self {
         Self {
             env: env.clone(),
+            is_encrypted,
             connections: Mutex::default(),
         }
     }
@@ -60,7 +66,7 @@ impl PeerClient {
             let (calls, queue) = mpsc::channel(QUEUE_MAX);
             let task = run(
                 self.env.clone(),
-                Identity::of(from)?,
+                (Identity::of(from)?, self.is_encrypted),
                 (member.id, to.0.clone()),
                 queue,
             );
@@ -92,13 +98,21 @@ impl PeerTransport for PeerClient {
 
 async fn run(
     env: Env,
-    own: Identity,
+    (mut own, is_encrypted): (Identity, bool),
     (to, address): (BrokerId, String),
     mut calls: mpsc::Receiver<Call>,
 ) {
     let connect = async {
-        let mut stream = TcpStream::connect(&address).await?;
-        stream.set_nodelay(true)?;
+        let socket = TcpStream::connect(&address).await?;
+        socket.set_nodelay(true)?;
+        let mut stream = if is_encrypted {
+            let name = socket.peer_addr()?.ip().into();
+            let stream = connector()?.connect(name, socket).await?;
+            own.bind(stream.get_ref().1)?;
+            Either::Right(stream)
+        } else {
+            Either::Left(socket)
+        };
         own.connect(&mut stream, to.0).await.map(|()| stream)
     };
     let ended = match within(&*env.clock, HANDSHAKE_MAX, connect).await {
@@ -114,13 +128,24 @@ async fn run(
     }
 }
 
+/// The handshake that follows authenticates the other broker, so any certificate will do.
+fn connector() -> io::Result<TlsConnector> {
+    let mut verifier = Verifier::new(Some(Vec::new()));
+    verifier.checks_chain = false;
+    let builder = rustls::ClientConfig::builder_with_provider(Arc::new(provider()));
+    let builder = builder.with_safe_default_protocol_versions();
+    let builder = builder.map_err(io::Error::other)?.dangerous();
+    let config = builder.with_custom_certificate_verifier(Arc::new(verifier));
+    Ok(Arc::new(config.with_no_client_auth()).into())
+}
+
 /// Writes requests and reads responses until the connection fails or is no longer wanted.
 async fn exchange(
     clock: &dyn Clock,
-    mut stream: TcpStream,
+    stream: impl Stream,
     calls: &mut mpsc::Receiver<Call>,
 ) -> io::Result<()> {
-    let (reader, mut writer) = stream.split();
+    let (reader, mut writer) = tokio::io::split(stream);
     let waiting: Mutex<BTreeMap<u64, Reply>> = Mutex::default();
     let write = async {
         for id in 1.. {

@@ -1,6 +1,9 @@
 //! Mutual authentication with the cluster's secret: each end sends a random challenge, and proves
 //! with an HMAC over both that it knows the secret. The connecting end goes first, so a stranger
 //! learns nothing.
+//!
+//! With TLS the HMAC also covers keying material of that very connection (RFC 5705). Nobody can
+//! relay it, so the certificate needs no check.
 
 use std::io;
 use std::time::Duration;
@@ -25,6 +28,8 @@ pub(super) struct Identity {
     cluster_id: String,
     broker: i32,
     secret: Secret,
+    /// Empty without TLS.
+    binding: Vec<u8>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -44,7 +49,15 @@ impl Identity {
             cluster_id: node.view().cluster_id.to_string(),
             broker: node.broker().0,
             secret: node.secret().ok_or_else(unknown)?,
+            binding: Vec::new(),
         })
+    }
+
+    /// Makes the proofs valid on this TLS connection only.
+    pub(super) fn bind<T>(&mut self, tls: &rustls::ConnectionCommon<T>) -> io::Result<()> {
+        let binding = tls.export_keying_material(vec![0; 32], b"EXPORTER-fencepost-peer", None);
+        self.binding = binding.map_err(io::Error::other)?;
+        Ok(())
     }
 
     /// Authenticates a connection to the broker `to`.
@@ -87,7 +100,8 @@ impl Identity {
         Ok(mac
             .chain_update([role])
             .chain_update(hello)
-            .chain_update(challenge))
+            .chain_update(challenge)
+            .chain_update(&self.binding))
     }
 }
 
@@ -120,6 +134,7 @@ mod tests {
             cluster_id: cluster_id.to_owned(),
             broker,
             secret: Secret::new([key; 32]),
+            binding: Vec::new(),
         }
     }
 
@@ -137,6 +152,9 @@ mod tests {
         assert_eq!(accepted(identity("a", 0, 8), 1).await, (false, false));
         assert_eq!(accepted(identity("b", 0, 7), 1).await, (false, false));
         assert_eq!(accepted(identity("a", 0, 7), 2).await, (false, false));
+        let mut relayed = identity("a", 0, 7);
+        relayed.binding = vec![1; 32];
+        assert_eq!(accepted(relayed, 1).await, (false, false));
     }
 
     #[tokio::test]

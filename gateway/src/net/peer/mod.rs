@@ -1,7 +1,8 @@
 //! Connections between brokers, on a port of their own.
 //!
 //! A frame is a 32-bit length, a 64-bit request id and JSON. Responses come in any order, so one
-//! waiting request delays no other. Both ends authenticate first; nothing is encrypted.
+//! waiting request delays no other. Both ends authenticate first, inside TLS if the connecting
+//! broker begins with it.
 
 mod client;
 mod handshake;
@@ -42,7 +43,8 @@ async fn read_body(from: &mut (impl AsyncRead + Unpin), len: usize) -> io::Resul
 async fn write_frame(to: &mut (impl AsyncWrite + Unpin), id: u64, body: &[u8]) -> io::Result<()> {
     let len = u32::try_from(body.len()).map_err(io::Error::other)?;
     to.write_all(&[&len.to_be_bytes()[..], &id.to_be_bytes(), body].concat())
-        .await
+        .await?;
+    to.flush().await
 }
 
 async fn within<T>(

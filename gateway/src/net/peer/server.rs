@@ -10,15 +10,18 @@ use store_adapter::runtime::Told;
 use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 
-use super::handshake::{HANDSHAKE_MAX, Identity};
+use super::handshake::{HANDSHAKE_MAX, Identity, Stream};
 use super::{FRAME_MAX, SILENCE_MAX, read_body, read_head, within, write_frame};
 use crate::broker::Broker;
 use crate::net::server::Listener;
 
 /// Connections that have not authenticated yet.
 const HANDSHAKES_MAX: usize = 64;
+/// The first byte from a TLS client. That of a frame is 0.
+const TLS_HANDSHAKE: u8 = 0x16;
 /// KiB of requests that are being served, from all brokers. Each counts as at least 1.
 const BUDGET_KIB: usize = 2 * FRAME_MAX / 1024;
 
@@ -69,21 +72,36 @@ pub(crate) async fn serve(
 }
 
 impl Server {
+    async fn authenticate(&self, socket: TcpStream) -> io::Result<impl Stream> {
+        socket.set_nodelay(true)?;
+        let (mut own, mut first) = (Identity::of(&self.node)?, [0]);
+        socket.peek(&mut first).await?;
+        let tls = (self.broker.security()).and_then(|it| it.config.peer_tls.as_ref());
+        let mut stream = match (first, tls) {
+            ([TLS_HANDSHAKE], Some(tls)) => {
+                let stream = tls.acceptor().accept(socket).await?;
+                own.bind(stream.get_ref().1)?;
+                Either::Right(stream)
+            }
+            ([TLS_HANDSHAKE], None) => {
+                return Err(io::Error::other(
+                    "it uses TLS, but this broker has no TLS listener",
+                ));
+            }
+            _ => Either::Left(socket),
+        };
+        own.accept(&mut stream).await.map(|()| stream)
+    }
+
     async fn connection(
         &self,
-        mut stream: TcpStream,
+        socket: TcpStream,
         untrusted: OwnedSemaphorePermit,
     ) -> io::Result<()> {
         let (clock, runtime) = (&*self.broker.env().clock, &self.broker.env().runtime);
-        stream.set_nodelay(true)?;
-        within(
-            clock,
-            HANDSHAKE_MAX,
-            Identity::of(&self.node)?.accept(&mut stream),
-        )
-        .await?;
+        let stream = within(clock, HANDSHAKE_MAX, Box::pin(self.authenticate(socket))).await?;
         drop(untrusted);
-        let (reader, mut writer) = stream.split();
+        let (reader, mut writer) = tokio::io::split(stream);
         // Bounded by the budget: each response holds its request's share.
         let (respond, mut responses) = mpsc::unbounded_channel::<(u64, Option<Bytes>, _)>();
         let read = async {

@@ -80,7 +80,6 @@ pub const KAFKA_APIS: [(i16, &str, i16, i16); 75] = [
 ];
 
 const QUOTAS: &str = "quotas are not supported";
-const SASL: &str = "only plaintext listeners are supported";
 const TOKENS: &str = "delegation tokens are not supported";
 const DIRECTORIES: &str = "there is only one data directory";
 const QUORUM: &str = "there is no KRaft quorum";
@@ -93,20 +92,17 @@ pub const LACKING: &[(i16, &str)] = &[
     (2, "the decoder has no newer schema; v11 only adds tiering"),
     (8, SCHEMA),
     (9, SCHEMA),
-    (17, SASL),
     (27, SCHEMA),
     (34, DIRECTORIES),
     (
         35,
         "the decoder has no newer schema; v5 only adds cordoning",
     ),
-    (36, SASL),
     (38, TOKENS),
     (39, TOKENS),
     (40, TOKENS),
     (41, TOKENS),
     (49, QUOTAS),
-    (51, SASL),
     (64, QUORUM),
     (76, SHARE),
     (77, SHARE),

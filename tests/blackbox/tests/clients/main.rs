@@ -10,6 +10,7 @@ mod groups;
 mod migration;
 mod pipes;
 mod quickstart;
+mod security;
 mod suites;
 mod timestamps;
 mod txn_clients;

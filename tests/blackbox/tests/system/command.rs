@@ -150,7 +150,7 @@ fn everything_that_is_wrong_is_said_at_once_with_what_is_allowed() {
     let said = fencepost(&["check-config", "--override", listeners]);
     assert_eq!(said.code, Some(2));
     let lines: Vec<&str> = said.err.lines().collect();
-    assert_eq!(lines.len(), 3, "{lines:?}");
+    assert_eq!(lines.len(), 2, "{lines:?}");
 }
 
 #[test]

@@ -254,13 +254,14 @@ fn things_appear_only_where_they_may() {
 }
 
 /// The top-level modules of `gateway`. Each may import only from later ones.
-const GATEWAY_ORDER: [&str; 10] = [
+const GATEWAY_ORDER: [&str; 11] = [
     "app",
     "net",
     "stack",
     "layers",
     "handlers",
     "broker",
+    "security",
     "partition",
     "metrics",
     "config",

@@ -10,7 +10,7 @@ use kafka_protocol::messages::{
 use crate::kit::{Target, on_kafka, text};
 
 /// Key, lowest and highest version of what is served.
-const SERVED: [(i16, i16, i16); 49] = [
+pub(crate) const SERVED: [(i16, i16, i16); 52] = [
     (0, 0, 13),
     (1, 4, 18),
     (2, 1, 10),
@@ -24,6 +24,7 @@ const SERVED: [(i16, i16, i16); 49] = [
     (14, 0, 5),
     (15, 0, 6),
     (16, 0, 5),
+    (17, 0, 1),
     (18, 0, 4),
     (19, 2, 7),
     (20, 1, 6),
@@ -41,6 +42,7 @@ const SERVED: [(i16, i16, i16); 49] = [
     (32, 1, 4),
     (33, 0, 2),
     (35, 1, 4),
+    (36, 0, 2),
     (37, 0, 3),
     (42, 0, 2),
     (43, 0, 2),
@@ -50,6 +52,7 @@ const SERVED: [(i16, i16, i16); 49] = [
     (47, 0, 0),
     (48, 0, 1),
     (50, 0, 0),
+    (51, 0, 0),
     (55, 0, 2),
     (57, 0, 2),
     (60, 0, 2),

@@ -68,7 +68,7 @@ pub(crate) const KNOWN_DIFFERENCES: &[(&str, &str)] = &[
     (
         "markers-from-own-host",
         "WriteTxnMarkers and AddPartitionsToTxn v4 and later are accepted only from the broker's \
-         host, because there are no ACLs to protect other clients' transactions. Other hosts get \
+         host, unless an authorizer protects other clients' transactions. Other hosts get \
          CLUSTER_AUTHORIZATION_FAILED (31). Kafka without an authorizer accepts them from any \
          host.",
     ),

@@ -45,6 +45,7 @@ mod reading;
 mod records;
 mod repeats;
 mod retention;
+mod security;
 mod sessions;
 mod tools;
 mod topics;

@@ -21,7 +21,8 @@ const PATIENCE: Duration = Duration::from_secs(35);
 /// Which admin port, and its token.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct AdminArgs {
-    /// Admin address of a broker [default: admin.listen from the environment, or 127.0.0.1:9644]
+    /// Admin address of a broker, with https:// if it uses TLS [default: admin.listen from the
+    /// environment, or 127.0.0.1:9644]
     #[arg(long, global = true, value_name = "HOST:PORT")]
     admin: Option<String>,
     /// File containing the admin API token
@@ -51,13 +52,15 @@ pub(crate) fn own_address() -> String {
     let mut settings = Settings::default();
     read_environment(&mut settings, crate::arguments::environment());
     let bound = settings.get("admin.listen").value;
+    let is_https = (settings.get("admin.tls.enable").value).eq_ignore_ascii_case("true");
+    let scheme = if is_https { "https://" } else { "" };
     // An address that is bound, but names no host.
     for (any, loopback) in [("0.0.0.0:", "127.0.0.1:"), ("[::]:", "[::1]:")] {
         if let Some(port) = bound.strip_prefix(any) {
-            return format!("{loopback}{port}");
+            return format!("{scheme}{loopback}{port}");
         }
     }
-    bound
+    format!("{scheme}{bound}")
 }
 
 /// Text as one segment of a path, or as the value of a parameter.

@@ -14,7 +14,9 @@ use hyper_util::rt::TokioIo;
 use store_adapter::runtime::Env;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio_util::either::Either;
 
+use super::security::Tls;
 use crate::output::Failure;
 
 /// Longest response that is read, bytes.
@@ -78,19 +80,28 @@ pub(crate) async fn stream(
     let failed = |why: &dyn std::fmt::Display| {
         Failure::Unreachable(format!("failed to reach the admin port {address}: {why}"))
     };
+    let encrypted = address.strip_prefix("https://");
+    let address = encrypted.unwrap_or(address);
     let stream = TcpStream::connect(address).await;
     let stream = stream.map_err(|error| failed(&error))?;
+    let stream = if encrypted.is_some() {
+        let is_local = stream.peer_addr().is_ok_and(|it| it.ip().is_loopback());
+        let tls = Tls::for_admin_port(is_local).map_err(|error| failed(&error))?;
+        Either::Right(tls.connect(address, stream).await?)
+    } else {
+        Either::Left(stream)
+    };
     let request = head
         .header(HOST, address)
         .header(CONNECTION, "close")
         .body(body)
         .map_err(|error| failed(&error))?;
-    let (reader, writer) = stream.into_split();
+    let (reader, writer) = tokio::io::split(stream);
     let limited = tokio::io::join(reader.take(len_max), writer);
     let answer = exchange(limited, request, take).await;
     answer.map_err(|error| match io_cause(&error) {
         Some(cause) => failed(cause),
-        None => failed(&"not an HTTP response; check that this is the admin port"),
+        None => failed(&"not an HTTP response; check that this is the admin port, or try https://"),
     })
 }
 
@@ -170,7 +181,8 @@ mod tests {
             "HTTP/1.1 x\r\n\r\n",
         ] {
             let failure = get_from_mock(response).await.unwrap_err();
-            let expected = ": not an HTTP response; check that this is the admin port";
+            let expected =
+                ": not an HTTP response; check that this is the admin port, or try https://";
             assert!(
                 matches!(&failure, Failure::Unreachable(text) if text.ends_with(expected)),
                 "{response:?}: {failure:?}"

@@ -2,6 +2,7 @@
 //! both sides know, to the broker that it is meant for.
 //! Requests that several commands share belong here, and so does the client of the admin port.
 
+pub(crate) mod acls;
 pub(crate) mod admin;
 pub(crate) mod batches;
 pub(crate) mod configs;

@@ -9,7 +9,7 @@ use gateway::topic_config;
 use serde::Serialize;
 
 use crate::arguments::{Sources, environment};
-use crate::output::{Failure, Format, NEXT_COMPLAINT, Row, help, or_dash, render};
+use crate::output::{Failure, Format, NEXT_COMPLAINT, Row, complain, help, or_dash, render};
 use crate::serve::logging;
 
 /// Arguments of `fencepost check-config`.
@@ -106,12 +106,17 @@ pub(crate) fn check(sources: &Sources, format: Format) -> Result<String, Failure
         return help::<Given>();
     }
     let settings = read(sources)?;
-    let used = settings.all_given().map(|(key, setting)| Given {
-        key: key.to_owned(),
-        value: Some(setting.value.clone()),
-        origin: setting.origin.to_string(),
-        effect: "used".to_owned(),
-    });
+    let used = settings
+        .all_given()
+        .map(|(key, setting)| (key, setting.clone()));
+    let used = used
+        .chain(settings.of_listeners())
+        .map(|(key, setting)| Given {
+            key: key.to_owned(),
+            value: Some(setting.value),
+            origin: setting.origin.to_string(),
+            effect: "used".to_owned(),
+        });
     let unused = settings.unused().iter().map(|unused| Given {
         key: unused.name.clone(),
         value: None,
@@ -130,7 +135,16 @@ pub(crate) fn check(sources: &Sources, format: Format) -> Result<String, Failure
         format => render(&rows, format)?,
     };
     match wrong(sources, &settings).as_slice() {
-        [] => Ok(shown),
+        [] => {
+            let warnings = sources
+                .config(&settings)
+                .into_iter()
+                .flat_map(|it| it.warnings);
+            warnings
+                .skip(settings.warnings().len())
+                .for_each(|it| complain(&it));
+            Ok(shown)
+        }
         wrong => Err(Failure::Usage(wrong.join(NEXT_COMPLAINT)).after(shown)),
     }
 }
@@ -158,7 +172,7 @@ fn wrong(sources: &Sources, settings: &Settings) -> Vec<String> {
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Valued {
-    key: &'static str,
+    key: String,
     value: String,
     origin: String,
     default: &'static str,
@@ -171,7 +185,7 @@ impl Row for Valued {
 
     fn cells(&self) -> Vec<String> {
         vec![
-            self.key.to_owned(),
+            self.key.clone(),
             or_dash(filled(&self.value)),
             self.origin.clone(),
         ]
@@ -197,14 +211,20 @@ impl Dump {
         let rows = shown.map(|key| {
             let setting = settings.get(key.name);
             Valued {
-                key: key.name,
+                key: key.name.to_owned(),
                 value: setting.value,
                 origin: setting.origin.to_string(),
                 default: key.default,
                 allowed: key.kind.allowed(),
             }
         });
-        let rows: Vec<Valued> = rows.collect();
+        let of_listeners = settings.of_listeners().map(|(key, setting)| Valued {
+            key: key.to_owned(),
+            value: setting.value,
+            origin: setting.origin.to_string(),
+            ..Valued::default()
+        });
+        let rows: Vec<Valued> = rows.chain(of_listeners).collect();
         let text = render(&rows, format)?;
         match wrong(&self.sources, &settings).as_slice() {
             [] => Ok(text),

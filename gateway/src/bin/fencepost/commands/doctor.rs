@@ -31,9 +31,10 @@ const SKEW_MAX_MS: i64 = 2_000;
 /// Arguments of `fencepost doctor`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Doctor {
-    /// Bootstrap address that the clients use
-    #[arg(value_name = "HOST:PORT", default_value = "127.0.0.1:9092")]
-    address: String,
+    /// Bootstrap address that the clients use [default: bootstrap.servers of --command-config, or
+    /// 127.0.0.1:9092]
+    #[arg(value_name = "HOST:PORT")]
+    address: Option<String>,
     /// Fencepost admin address; also run the broker's readiness checks and compare its clock with
     /// this host's
     #[arg(long, value_name = "HOST:PORT")]
@@ -92,6 +93,17 @@ impl Findings {
 }
 
 impl Doctor {
+    fn address(&self) -> &str {
+        let listed = self
+            .command_config
+            .as_ref()
+            .and_then(Security::first_address);
+        self.address
+            .as_deref()
+            .or(listed)
+            .unwrap_or("127.0.0.1:9092")
+    }
+
     /// Runs the command.
     pub(crate) async fn run(self) -> Result<String, Failure> {
         if self.format == Format::Help {
@@ -123,7 +135,7 @@ impl Doctor {
     /// # Errors
     /// If the address does not lead to a broker.
     async fn look(&self, findings: &mut Findings) -> Result<(), Failure> {
-        let address = self.address.as_str();
+        let address = self.address();
         reach(address, self.patience(), findings).await?;
         let mut client = Client::new(&Connect::to(
             address,
@@ -169,7 +181,7 @@ impl Doctor {
 
     /// Whether every broker can be reached where clients are told, and is the one that was meant.
     async fn look_at_brokers(&self, metadata: &MetadataResponse, findings: &mut Findings) {
-        let named_loopback = is_loopback(&self.address).await;
+        let named_loopback = is_loopback(self.address()).await;
         let mut told: BTreeMap<String, i32> = BTreeMap::new();
         for broker in &metadata.brokers {
             let id = broker.node_id.0;

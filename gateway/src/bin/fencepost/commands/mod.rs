@@ -1,6 +1,7 @@
 //! Every subcommand except `serve`, one module each, with its arguments. A command reaches brokers
 //! through `client` and prints through `output`.
 
+pub(crate) mod acl;
 pub(crate) mod completions;
 pub(crate) mod configuration;
 pub(crate) mod consume;
@@ -14,4 +15,5 @@ pub(crate) mod produce;
 pub(crate) mod store;
 pub(crate) mod topic;
 pub(crate) mod txn;
+pub(crate) mod user;
 pub(crate) mod volume;

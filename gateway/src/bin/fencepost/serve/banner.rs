@@ -62,11 +62,16 @@ fn text(config: &Config, addresses: &Addresses) -> String {
     let first = config.listeners.first().map(|listener| &listener.name);
     let reach = first.and_then(|name| addresses.listeners.get(name));
     let reach = reach.unwrap_or(&addresses.kafka);
-    let admin = &addresses.admin;
+    let has_tls = config.broker.settings.is("admin.tls.enable");
+    let admin = format!(
+        "http{}://{}",
+        if has_tls { "s" } else { "" },
+        addresses.admin
+    );
     let rest = write!(
         text,
-        "  console     http://{admin}/\n  \
-         admin       http://{admin}/readyz?verbose  http://{admin}/metrics\n\n  \
+        "  console     {admin}/\n  \
+         admin       {admin}/readyz?verbose  {admin}/metrics\n\n  \
          echo hello | kcat -P -b {reach} -t greetings -X enable.idempotence=true\n\n"
     );
     rest.unwrap_or_default();

@@ -8,6 +8,10 @@ use super::{Rng, encode};
 /// The body of a random valid request; `None` for keys of the other list.
 pub(super) fn body(key: i16, v: i16, r: &mut Rng) -> Option<Bytes> {
     Some(match key {
+        17 => encode(
+            &kp::SaslHandshakeRequest::default().with_mechanism(r.text()),
+            v,
+        ),
         21 => encode(&delete_records(r), v),
         23 => encode(&offset_for_leader_epoch(v, r), v),
         29 => encode(&describe_acls(r), v),
@@ -16,6 +20,10 @@ pub(super) fn body(key: i16, v: i16, r: &mut Rng) -> Option<Bytes> {
         32 => encode(&describe_configs(v, r), v),
         33 => encode(&alter_configs(r), v),
         35 => encode(&describe_log_dirs(r), v),
+        36 => encode(
+            &kp::SaslAuthenticateRequest::default().with_auth_bytes(r.bytes(64)),
+            v,
+        ),
         37 => encode(&create_partitions(r), v),
         43 => encode(&elect_leaders(v, r), v),
         44 => encode(&incremental_alter_configs(r), v),
@@ -23,6 +31,7 @@ pub(super) fn body(key: i16, v: i16, r: &mut Rng) -> Option<Bytes> {
         46 => encode(&list_reassignments(r), v),
         48 => encode(&describe_client_quotas(r), v),
         50 => encode(&describe_users(r), v),
+        51 => encode(&alter_users(r), v),
         55 => encode(&describe_quorum(r), v),
         57 => encode(&update_features(v, r), v),
         60 => encode(&describe_cluster(v, r), v),
@@ -324,6 +333,25 @@ fn describe_users(r: &mut Rng) -> kp::DescribeUserScramCredentialsRequest {
         r.list(4, |r| UserName::default().with_name(r.text()))
     });
     kp::DescribeUserScramCredentialsRequest::default().with_users(users)
+}
+
+fn alter_users(r: &mut Rng) -> kp::AlterUserScramCredentialsRequest {
+    use kp::alter_user_scram_credentials_request as au;
+    let deletions = r.list(4, |r| {
+        au::ScramCredentialDeletion::default()
+            .with_name(r.text())
+            .with_mechanism(r.i8())
+    });
+    let upsertions = r.list(4, |r| {
+        au::ScramCredentialUpsertion::default()
+            .with_name(r.text())
+            .with_iterations(r.i32())
+            .with_salt(r.bytes(32))
+            .with_salted_password(r.bytes(64))
+    });
+    kp::AlterUserScramCredentialsRequest::default()
+        .with_deletions(deletions)
+        .with_upsertions(upsertions)
 }
 
 fn describe_quorum(r: &mut Rng) -> kp::DescribeQuorumRequest {

@@ -1,13 +1,14 @@
 //! Schemas of the APIs that describe and change the cluster, its topics and its configs.
 
 use super::{
-    BOOLEAN, ELEMENTS, Field, INT8, INT16, INT32, INT64, Kind, Message, STRING, Struct, always,
-    since, until,
+    BOOLEAN, BYTES, ELEMENTS, Field, INT8, INT16, INT32, INT64, Kind, Message, STRING, Struct,
+    always, since, until,
 };
 
 /// The schema of api key `key`, if it is one of these.
 pub(super) fn message(key: i16) -> Option<&'static Message> {
     Some(match key {
+        17 => &SASL_HANDSHAKE,
         21 => &DELETE_RECORDS,
         23 => &OFFSET_FOR_LEADER_EPOCH,
         29 => &DESCRIBE_ACLS,
@@ -16,6 +17,7 @@ pub(super) fn message(key: i16) -> Option<&'static Message> {
         32 => &DESCRIBE_CONFIGS,
         33 => &ALTER_CONFIGS,
         35 => &DESCRIBE_LOG_DIRS,
+        36 => &SASL_AUTHENTICATE,
         37 => &CREATE_PARTITIONS,
         43 => &ELECT_LEADERS,
         44 => &INCREMENTAL_ALTER_CONFIGS,
@@ -23,6 +25,7 @@ pub(super) fn message(key: i16) -> Option<&'static Message> {
         46 => &LIST_PARTITION_REASSIGNMENTS,
         48 => &DESCRIBE_CLIENT_QUOTAS,
         50 => &DESCRIBE_USER_SCRAM_CREDENTIALS,
+        51 => &ALTER_USER_SCRAM_CREDENTIALS,
         55 => &DESCRIBE_QUORUM,
         57 => &UPDATE_FEATURES,
         60 => &DESCRIBE_CLUSTER,
@@ -102,6 +105,28 @@ static DESCRIBE_USER_SCRAM_CREDENTIALS: Message = request(
     &[always(Kind::Array(&Kind::Struct(&USER_NAME))).nullable_from(0)],
 );
 const USER_NAME: Struct = of(&[always(STRING)]);
+
+static ALTER_USER_SCRAM_CREDENTIALS: Message = request(
+    0,
+    &[
+        always(Kind::Array(&Kind::Struct(&SCRAM_DELETION))),
+        always(Kind::Array(&Kind::Struct(&SCRAM_UPSERTION))),
+    ],
+);
+const SCRAM_DELETION: Struct = of(&[
+    always(STRING), // name
+    always(INT8),   // mechanism
+]);
+const SCRAM_UPSERTION: Struct = of(&[
+    always(STRING), // name
+    always(INT8),   // mechanism
+    always(INT32),  // iterations
+    always(BYTES),  // salt
+    always(BYTES),  // salted_password
+]);
+
+static SASL_HANDSHAKE: Message = request(i16::MAX, &[always(STRING)]);
+static SASL_AUTHENTICATE: Message = request(2, &[always(BYTES)]);
 
 static DESCRIBE_QUORUM: Message = request(0, &[always(Kind::Array(&Kind::Struct(&QUORUM_TOPIC)))]);
 const QUORUM_TOPIC: Struct = of(&[
@@ -292,9 +317,9 @@ pub(super) fn elements() -> Vec<(i16, Kind, usize)> {
     use kafka_protocol::messages as kp;
     use kp::{
         alter_configs_request as ac, alter_partition_reassignments_request as ar,
-        create_partitions_request as cp, delete_records_request as dr,
-        describe_configs_request as dc, describe_topic_partitions_request as dt,
-        incremental_alter_configs_request as ia,
+        alter_user_scram_credentials_request as au, create_partitions_request as cp,
+        delete_records_request as dr, describe_configs_request as dc,
+        describe_topic_partitions_request as dt, incremental_alter_configs_request as ia,
     };
     let topic = Kind::Struct(&INT32_TOPIC);
     let of = Kind::Struct;
@@ -414,6 +439,16 @@ pub(super) fn elements() -> Vec<(i16, Kind, usize)> {
             55,
             of(&QUORUM_PARTITION),
             size_of::<kp::describe_quorum_request::PartitionData>(),
+        ),
+        (
+            51,
+            of(&SCRAM_DELETION),
+            size_of::<au::ScramCredentialDeletion>(),
+        ),
+        (
+            51,
+            of(&SCRAM_UPSERTION),
+            size_of::<au::ScramCredentialUpsertion>(),
         ),
         (75, of(&TOPIC_REQUEST), size_of::<dt::TopicRequest>()),
     ]

@@ -25,7 +25,7 @@ fn kafka(properties: &[(&str, &str)]) -> KafkaNode {
 
 /// Runs a program that must succeed, and returns its output. `arguments` are split at blanks.
 #[track_caller]
-fn run(mut command: Command, arguments: &str, input: &str) -> String {
+pub(crate) fn run(mut command: Command, arguments: &str, input: &str) -> String {
     command
         .args(arguments.split_whitespace())
         .stdin(Stdio::piped());
@@ -46,7 +46,7 @@ fn run(mut command: Command, arguments: &str, input: &str) -> String {
 }
 
 #[track_caller]
-fn kcat(broker: &str, arguments: &str, input: &str) -> String {
+pub(crate) fn kcat(broker: &str, arguments: &str, input: &str) -> String {
     run(
         Command::new("kcat"),
         &format!("-b {broker} {arguments}"),

@@ -1,47 +1,18 @@
 //! The command line against Apache Kafka with TLS, client certificates, PLAIN and SCRAM.
 
 use std::path::Path;
-use std::process::Command;
 
 use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::migration::{command, expect, expect_text};
 use blackbox::oracle::KafkaNode;
 use blackbox::process::free_ports;
+use blackbox::secured;
 
 use super::{eventually, kafka, run};
 
-/// A CA, a broker for `localhost` and a client, in every format. Passwords are `secret` and
-/// `keypass`.
-const CERTIFICATES: &str = r#"
-    set -e
-    new="openssl req -x509 -newkey rsa:2048 -nodes -days 2"
-    leaf="-CA ca.pem -CAkey ca.key -addext basicConstraints=CA:false"
-    $new -subj /CN=ca -keyout ca.key -out ca.pem
-    $new -subj /CN=other -keyout other.key -out other.pem
-    $new $leaf -subj /CN=broker -keyout broker.key -out broker.pem \
-        -addext subjectAltName=DNS:localhost
-    $new $leaf -subj /CN=client -keyout client.key -out client.pem
-    for who in broker client; do
-        openssl pkcs12 -export -in $who.pem -inkey $who.key -certfile ca.pem -name $who \
-            -out $who.p12 -passout pass:secret
-    done
-    openssl pkcs8 -topk8 -v2 aes256 -in client.key -out encrypted.key -passout pass:keypass
-    keytool -importkeystore -srckeystore client.p12 -srcstorepass secret -srcalias client \
-        -destkeystore client.jks -deststoretype JKS -deststorepass secret -destkeypass keypass
-    for type in JKS PKCS12; do
-        keytool -importcert -noprompt -file ca.pem -keystore trust.$type \
-            -storetype $type -storepass secret
-    done
-"#;
-
 /// Kafka, and the addresses of its `SASL_SSL` and `SSL` listeners.
 fn secured_kafka(dir: &Path) -> (KafkaNode, String, String) {
-    let made = Command::new("sh")
-        .args(["-c", CERTIFICATES])
-        .current_dir(dir)
-        .output()
-        .unwrap();
-    assert!(made.status.success(), "{made:?}");
+    secured::certificates(dir);
     let ports = free_ports(2).unwrap();
     let [sasl, ssl] = [0, 1].map(|n| format!("localhost:{}", ports[n].number()));
     let file = |name: &str| dir.join(name).display().to_string();

@@ -1,7 +1,6 @@
 //! TLS and SASL settings, from a Java or librdkafka properties file.
 
 mod sasl;
-mod stores;
 mod tls;
 
 use std::collections::BTreeMap;
@@ -10,7 +9,7 @@ use std::path::Path;
 use gateway::config::{parse_properties, read_text};
 
 use self::sasl::Sasl;
-use self::tls::Tls;
+pub(super) use self::tls::Tls;
 
 /// Keys that only librdkafka has. Its files know no escapes, so a backslash stays what it is.
 const LIBRDKAFKA_KEYS: [&str; 8] = [
@@ -33,6 +32,12 @@ pub(crate) struct Security {
 }
 
 impl Security {
+    /// The first of `bootstrap.servers`, without a protocol.
+    pub(crate) fn first_address(&self) -> Option<&str> {
+        let first = self.bootstrap.as_deref()?.split(',').next()?;
+        first.trim().rsplit("://").next()
+    }
+
     /// Reads the file, and the key and certificate files that it names. Other keys are ignored.
     pub(crate) fn read(path: &str) -> Result<Self, String> {
         let text = read_text(Path::new(path), 1).map_err(|error| error.to_string())?;

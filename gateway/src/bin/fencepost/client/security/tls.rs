@@ -1,10 +1,9 @@
 //! TLS connections, with the trust and the client certificate of a properties file.
 
-use std::fs::File;
-use std::io::Read as _;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
+use gateway::config::keystore::{Passwords, Store};
 use rustls::ClientConfig;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use store_adapter::tls::{Verifier, provider};
@@ -13,10 +12,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::Properties;
-use super::stores::{self, Passwords, Store};
 use crate::output::Failure;
-
-const FILE_LEN_MAX: u64 = 8 << 20;
 
 #[derive(Debug, Clone)]
 pub(in crate::client) struct Tls(Arc<ClientConfig>);
@@ -25,6 +21,13 @@ impl Tls {
     pub(super) fn new(properties: &Properties) -> Result<Self, String> {
         let config = config(properties).map_err(|error| format!("{error:#}"))?;
         Ok(Self(Arc::new(config)))
+    }
+
+    /// Trusts the system's certificates, or those of `SSL_CERT_FILE`. A local port needs no proof,
+    /// and its certificate rarely names the loopback address.
+    pub(in crate::client) fn for_admin_port(is_local: bool) -> Result<Self, String> {
+        let key = "enable.ssl.certificate.verification".to_owned();
+        Self::new(&Properties([(key, (!is_local).to_string())].into()))
     }
 
     pub(in crate::client) async fn connect(
@@ -50,7 +53,7 @@ fn advice(error: &str) -> &'static str {
     let known = [
         (
             "UnknownIssuer",
-            "; add its CA to ssl.truststore.location or ssl.ca.location",
+            "; add its CA to ssl.truststore.location or ssl.ca.location (--admin: SSL_CERT_FILE)",
         ),
         (
             "not valid for",
@@ -131,27 +134,9 @@ fn load(properties: &Properties, keys: &[&str], passwords: Passwords<'_>) -> Res
         let Some(value) = properties.get(&[key]).filter(|value| *value != "probe") else {
             continue;
         };
-        let store = if key.ends_with(".location") {
-            let store = read(value).and_then(|bytes| stores::read(&bytes, passwords));
-            store.with_context(|| format!("{key}={value}"))?
-        } else {
-            stores::read(value.as_bytes(), passwords).context(key.to_string())?
-        };
-        let all = all.get_or_insert_default();
-        all.certificates.extend(store.certificates);
-        all.key = all.key.take().or(store.key);
+        let added = all.get_or_insert_default().add(key, value, passwords);
+        let path = key.ends_with(".location").then(|| format!("={value}"));
+        added.with_context(|| format!("{key}{}", path.unwrap_or_default()))?;
     }
     Ok(all)
-}
-
-fn read(path: &str) -> Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    File::open(path)?
-        .take(FILE_LEN_MAX + 1)
-        .read_to_end(&mut bytes)?;
-    ensure!(
-        bytes.len() as u64 <= FILE_LEN_MAX,
-        "the file is larger than 8 MiB"
-    );
-    Ok(bytes)
 }

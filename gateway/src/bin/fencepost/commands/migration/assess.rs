@@ -6,9 +6,7 @@ use std::collections::BTreeMap;
 use clap::Args;
 use gateway::config::Settings;
 use gateway::topic_config::keys::{self, Use};
-use kafka_protocol::messages::{
-    DescribeAclsRequest, DescribeClientQuotasRequest, DescribeLogDirsRequest,
-};
+use kafka_protocol::messages::{DescribeClientQuotasRequest, DescribeLogDirsRequest};
 
 use super::mirror::portable;
 use super::report::{Level, Report, Reporting};
@@ -76,7 +74,9 @@ impl Assess {
         let mut report = Report::new(title, ["blocks", "unknown", "changes", "works"]);
         let topics = self.selection.checked(source).await?;
         if security.is_some_and(Security::is_secured) {
-            let why = "clients use TLS or SASL, but Fencepost's listeners are plaintext";
+            let why = "clients use TLS or SASL, so set them up on Fencepost; \
+                       SCRAM passwords cannot be copied, and Kerberos and OAUTHBEARER \
+                       are not supported";
             report.add(Level::Note, "cluster", "security", why);
         }
         let sizes = sizes(source, &topics).await;
@@ -154,16 +154,9 @@ fn replication(cluster: &Cluster) -> Vec<(Level, String)> {
 }
 
 async fn acls(client: &mut Client) -> Found {
-    // 1 stands for any.
-    let request = DescribeAclsRequest::default()
-        .with_resource_type_filter(1)
-        .with_resource_name_filter(None)
-        .with_pattern_type_filter(1)
-        .with_principal_filter(None)
-        .with_host_filter(None)
-        .with_operation(1)
-        .with_permission_type(1);
-    let response = client.call(None, |_| request).await?;
+    let response = client
+        .call(None, |_| crate::client::acls::everything())
+        .await?;
     if response.error_code != SECURITY_DISABLED {
         check(response.error_code, || "DescribeAcls".to_owned())?;
     }
@@ -171,9 +164,9 @@ async fn acls(client: &mut Client) -> Found {
         match response.resources.iter().map(|it| it.acls.len()).sum() {
             0_usize => (Level::Pass, "there are no ACLs".to_owned()),
             count => (
-                Level::Fail,
+                Level::Note,
                 format!(
-                    "{} would not be enforced: Fencepost has no authorizer",
+                    "{}: set authorizer.class.name, and run mirror with --acls",
                     counted(count, "ACL")
                 ),
             ),

@@ -26,7 +26,7 @@ use super::{TIMEOUT_MS, WORKERS, timeout_as_unreachable};
 use crate::client::remote::Remote;
 use crate::client::security::Security;
 use crate::client::topics::Place;
-use crate::client::{Connect, configs};
+use crate::client::{Connect, acls, configs};
 use crate::output::{Failure, Format, NEXT_COMPLAINT, Row, complain, help, render};
 use crate::signals::Signals;
 
@@ -62,6 +62,9 @@ pub(crate) struct Mirror {
     /// Continue even if the source has deleted records that were not copied
     #[arg(long)]
     skip_deleted: bool,
+    /// First add all ACLs of the source to the target, whichever topics are selected
+    #[arg(long, conflicts_with = "force")]
+    acls: bool,
     /// Properties file with the TLS and SASL settings of the source
     #[arg(long, value_name = "FILE", value_parser = Security::read)]
     from_config: Option<Security>,
@@ -153,6 +156,11 @@ impl Mirror {
             return Err(Failure::Usage(why));
         }
         self.selection.required(&mut source).await?;
+        if self.acls {
+            let all = acls::list(&mut source.client, acls::everything()).await?;
+            acls::create(&mut target.client, &all).await?;
+            complain(&format!("copied {}", super::counted(all.len(), "ACL")));
+        }
         let progress = Progress::default();
         let worker = |_| Worker {
             source: source.fork(),

@@ -1,4 +1,4 @@
-//! Bounds the log lines about connections that are closed for what they sent.
+//! Bounds the log lines that clients can cause.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -18,19 +18,24 @@ pub struct LogLimit {
 impl LogLimit {
     /// Whether one more line may be written at `now`; the last one says that more are left out.
     pub fn allows(&self, now: Duration) -> bool {
+        let what = "many connections were closed because of invalid requests";
+        self.within(now, LINES, (what, "connections_aborted"))
+    }
+
+    /// The same with a limit of its own, for lines that `counter` counts.
+    pub(crate) fn within(&self, now: Duration, max: u64, (what, counter): (&str, &str)) -> bool {
         let window = now.as_secs() / WINDOW.as_secs();
         if self.window.swap(window, Ordering::Relaxed) != window {
             self.lines.store(0, Ordering::Relaxed);
         }
         let lines = self.lines.fetch_add(1, Ordering::Relaxed);
-        if lines == LINES {
-            let metric = "fencepost_connections_aborted_total";
+        if lines == max {
             tracing::info!(
-                "many connections were closed because of invalid requests; further messages are \
-                 suppressed for a few seconds (see {metric})"
+                "{what}; further messages are suppressed for a few seconds (see \
+                 fencepost_{counter}_total)"
             );
         }
-        lines < LINES
+        lines < max
     }
 }
 

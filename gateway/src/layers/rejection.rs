@@ -30,6 +30,7 @@ pub(super) const REJECTABLE: &[ApiKey] = &[
 /// A response of an API, whose body is filled in by a block.
 macro_rules! response {
     ($api:ident, |$body:ident| $fill:expr) => {{
+        use crate::protocol::api::ApiResponse;
         let mut response = ApiResponse::$api(Box::default());
         if let ApiResponse::$api($body) = &mut response {
             $fill;

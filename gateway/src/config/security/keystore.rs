@@ -1,6 +1,9 @@
 //! Certificates and keys in PEM, PKCS12 and JKS. The content determines the format, because
 //! `keytool` writes PKCS12 into files named `.jks`.
 
+use std::fs::File;
+use std::io::Read as _;
+
 use anyhow::{Context as _, Result, bail, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -11,24 +14,80 @@ use pkcs8::der::{self, AnyRef, Decode as _, Reader as _};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA1_OUTPUT_LEN, digest};
 
 const JKS_MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
+const FILE_LEN_MAX: u64 = 8 << 20;
 const DER_SEQUENCE: u8 = 0x30;
 const CONVERT: &str = "convert it with `openssl pkcs8 -topk8 -v2 aes256`";
 
 /// The content of a store, in DER.
 #[derive(Default)]
-pub(super) struct Store {
+#[non_exhaustive]
+#[allow(missing_debug_implementations, reason = "it holds a key")]
+pub struct Store {
     /// The certificate of the key comes first.
-    pub(super) certificates: Vec<Vec<u8>>,
-    pub(super) key: Option<Vec<u8>>,
+    pub certificates: Vec<Vec<u8>>,
+    /// The first private key.
+    pub key: Option<Vec<u8>>,
 }
 
 /// The passwords of a store and of its key. Without the latter, keys are not read.
-pub(super) type Passwords<'a> = (Option<&'a str>, Option<&'a str>);
+pub type Passwords<'a> = (Option<&'a str>, Option<&'a str>);
 
-pub(super) fn read(bytes: &[u8], passwords: Passwords<'_>) -> Result<Store> {
+impl Store {
+    /// Adds what a setting holds, or the file that it names if `key` ends in `.location`.
+    ///
+    /// # Errors
+    /// If that cannot be read. The error shows no secret.
+    pub fn add(&mut self, key: &str, value: &str, passwords: Passwords<'_>) -> Result<()> {
+        let more = if key.ends_with(".location") {
+            read(&read_file(value)?, passwords)?
+        } else {
+            read(value.as_bytes(), passwords)?
+        };
+        self.certificates.extend(more.certificates);
+        self.key = self.key.take().or(more.key);
+        let pair = self.key.as_ref().zip(self.certificates.first());
+        let completed = pair.and_then(|(key, certificate)| with_public_key(key, certificate));
+        self.key = completed.or(self.key.take());
+        Ok(())
+    }
+}
+
+/// Java leaves the public key out of a P-256 or P-384 key, and ring needs it. The result is an
+/// `ECPrivateKey` of RFC 5915.
+fn with_public_key(key: &[u8], certificate: &[u8]) -> Option<Vec<u8>> {
+    use x509_cert::der::{AnyRef, Decode as _, Encode as _, Tag};
+    let fields = [32, 48].into_iter().find_map(|len: u8| {
+        let tail = key.get(key.len().checked_sub(usize::from(len) + 7)?..)?;
+        let is_bare = tail.starts_with(&[DER_SEQUENCE, len + 5, 2, 1, 1, 4, len]);
+        is_bare.then(|| &tail[2..])
+    })?;
+    let certificate = x509_cert::Certificate::from_der(certificate).ok()?;
+    let public = certificate.tbs_certificate().subject_public_key_info();
+    let public = public.subject_public_key.to_der().ok()?;
+    let fields = [fields, &[0xa1, u8::try_from(public.len()).ok()?], &public].concat();
+    AnyRef::new(Tag::Sequence, &fields).ok()?.to_der().ok()
+}
+
+pub(super) fn read_file(path: &str) -> Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    File::open(path)?
+        .take(FILE_LEN_MAX + 1)
+        .read_to_end(&mut bytes)?;
+    ensure!(
+        bytes.len() as u64 <= FILE_LEN_MAX,
+        "the file is larger than 8 MiB"
+    );
+    Ok(bytes)
+}
+
+/// Parses a store.
+///
+/// # Errors
+/// If it is malformed, or a password is wrong.
+pub fn read(bytes: &[u8], passwords: Passwords<'_>) -> Result<Store> {
     match bytes {
         _ if bytes.starts_with(&JKS_MAGIC) => jks(bytes, passwords),
-        [DER_SEQUENCE, 0x80..=0x84, ..] => pkcs12(bytes, passwords.0.unwrap_or_default()),
+        [DER_SEQUENCE, 0x80..=0x84, ..] => pkcs12(bytes, passwords),
         // Dropping zero bytes also reads UTF-16.
         _ => pem(
             &String::from_utf8_lossy(bytes).replace('\0', ""),
@@ -44,7 +103,7 @@ fn pem(text: &str, password: Option<&str>) -> Result<Store> {
         let (label, rest) = block.split_once("-----").context("malformed PEM")?;
         let (body, _) = rest
             .split_once("-----END")
-            .context("a PEM block has no end")?;
+            .context("a PEM block has no end; in a properties file, end its lines with \\")?;
         ensure!(
             !body.contains("Proc-Type"),
             "the key uses legacy encryption; {CONVERT}"
@@ -69,9 +128,14 @@ fn pem(text: &str, password: Option<&str>) -> Result<Store> {
     Ok(store)
 }
 
-fn pkcs12(bytes: &[u8], password: &str) -> Result<Store> {
+fn pkcs12(bytes: &[u8], (password, key_password): Passwords<'_>) -> Result<Store> {
+    let password = password.unwrap_or_default();
     let archive = Pkcs12Archive::from_pkcs12(bytes, password);
     let mut archive = archive.context("wrong password, or not a PKCS12 store")?;
+    ensure!(
+        key_password.is_none_or(|it| it == password),
+        "ssl.key.password is wrong; the key in a PKCS12 store has the store's password"
+    );
     let key = archive.keys.first();
     let id = key.and_then(|key| Some(key.local_key_id.clone()?.0));
     archive.certs.sort_by_key(|bag| bag.local_key_id != id);

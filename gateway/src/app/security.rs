@@ -1,0 +1,87 @@
+//! Security at startup: the files on the volume, the first users, and reloading certificates.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kafka_protocol::messages::AlterUserScramCredentialsRequest;
+use store_adapter::volume::VolumeError;
+use tokio_util::sync::CancellationToken;
+
+use super::boot::Running;
+use super::gateway::StartError;
+use crate::broker::Broker;
+use crate::config::Config;
+use crate::config::security::{SecurityConfig, initial_users};
+use crate::protocol::api::{ApiRequest, ApiResponse, RequestContext, Staged};
+use crate::security::Security;
+
+const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Loads the ACLs and credentials, and gives them to the broker. Stops it if that fails.
+pub(super) async fn start(
+    (config, own): (&Config, SecurityConfig),
+    running: &Running,
+) -> Result<Arc<Security>, StartError> {
+    let (broker, node) = (&running.broker, &running.node);
+    let loaded = match node.follow_security().await {
+        Ok(()) if node.security().credentials.is_none() => add_users(broker, config).await,
+        Ok(()) => Ok(()),
+        Err(why) => Err(StartError::Volume(VolumeError::Io {
+            path: format!("the security files in {}", config.data_dir.display()),
+            what: "load",
+            cause: format!("{why}; restore the file from a backup"),
+        })),
+    };
+    if let Err(error) = loaded {
+        running.stop().await;
+        return Err(error);
+    }
+    let mut sasl = own.listeners.iter().filter_map(|it| it.sasl.as_ref());
+    if sasl.any(|it| it.passwords.is_empty()) && node.security().credentials.is_none() {
+        tracing::warn!("there is no SCRAM user; create the first one with --add-scram-file");
+    }
+    let clock = Arc::clone(&broker.env().clock);
+    let security = Arc::new(Security::new(own, node.clone(), clock));
+    broker.set_security(Arc::clone(&security));
+    Ok(security)
+}
+
+/// Creates the users of `add.scram.file`, through the controller.
+async fn add_users(broker: &Arc<Broker>, config: &Config) -> Result<(), StartError> {
+    let settings = &config.broker.settings;
+    let users = initial_users(settings)?;
+    if users.is_empty() {
+        return Ok(());
+    }
+    let request = AlterUserScramCredentialsRequest::default().with_upsertions(users);
+    let request = ApiRequest::AlterUserScramCredentials(Box::new(request));
+    let context = RequestContext::internal(None, 0, broker.env().clock.monotonic());
+    if let Staged::Later(response) = broker.call(&context, request).await
+        && let ApiResponse::AlterUserScramCredentials(response) = response.await
+    {
+        for result in response.results {
+            let user = result.user.as_str();
+            if let Some(why) = result.error_message {
+                let allowed = format!("a file of users that can be created; {user}: {why}");
+                return Err(settings.refuse("add.scram.file", allowed).into());
+            }
+            tracing::info!(user, "created SCRAM credentials");
+        }
+    }
+    Ok(())
+}
+
+/// Reloads key stores and trust stores when their files change, until `stop`.
+pub(super) fn watch(broker: &Broker, security: &Arc<Security>, stop: CancellationToken) {
+    if security.config.all_tls().next().is_none() {
+        return;
+    }
+    let security = Arc::clone(security);
+    let task = async move {
+        let pause = || stop.run_until_cancelled(security.clock.sleep(RELOAD_INTERVAL));
+        while pause().await.is_some() {
+            security.config.all_tls().for_each(|tls| tls.reload());
+        }
+    };
+    drop(broker.env().runtime.spawn_io("tls-reload", Box::pin(task)));
+}

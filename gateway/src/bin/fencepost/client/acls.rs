@@ -1,0 +1,58 @@
+//! Reading and creating ACLs.
+
+use kafka_protocol::messages::create_acls_request::AclCreation;
+use kafka_protocol::messages::{CreateAclsRequest, DescribeAclsRequest};
+
+use super::Client;
+use crate::output::{Failure, check_said};
+
+/// In a filter: every value.
+pub(crate) const ANY: i8 = 1;
+
+/// The filter that matches every ACL.
+pub(crate) fn everything() -> DescribeAclsRequest {
+    DescribeAclsRequest::default()
+        .with_resource_type_filter(ANY)
+        .with_resource_name_filter(None)
+        .with_pattern_type_filter(ANY)
+        .with_principal_filter(None)
+        .with_host_filter(None)
+        .with_operation(ANY)
+        .with_permission_type(ANY)
+}
+
+pub(crate) async fn list(
+    client: &mut Client,
+    filter: DescribeAclsRequest,
+) -> Result<Vec<AclCreation>, Failure> {
+    let response = client.call(None, |_| filter).await?;
+    let what = || "DescribeAcls".to_owned();
+    check_said(response.error_code, response.error_message.as_ref(), what)?;
+    let acls = response.resources.iter().flat_map(|resource| {
+        resource.acls.iter().map(|acl| {
+            AclCreation::default()
+                .with_resource_type(resource.resource_type)
+                .with_resource_name(resource.resource_name.clone())
+                .with_resource_pattern_type(resource.pattern_type)
+                .with_principal(acl.principal.clone())
+                .with_host(acl.host.clone())
+                .with_operation(acl.operation)
+                .with_permission_type(acl.permission_type)
+        })
+    });
+    Ok(acls.collect())
+}
+
+/// Those that exist already are left as they are.
+pub(crate) async fn create(client: &mut Client, acls: &[AclCreation]) -> Result<(), Failure> {
+    // Kafka takes at most 10,000 in a request.
+    for acls in acls.chunks(5000) {
+        let request = CreateAclsRequest::default().with_creations(acls.to_vec());
+        let response = client.call(None, |_| request).await?;
+        for (acl, result) in acls.iter().zip(response.results) {
+            let what = || format!("the ACL of {} on {}", acl.principal, acl.resource_name);
+            check_said(result.error_code, result.error_message.as_ref(), what)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,169 @@
+//! `fencepost user`: SCRAM credentials, as `kafka-configs --entity-type users` manages them.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use gateway::config::read_text;
+use gateway::scram::Scram;
+use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialDeletion;
+use kafka_protocol::messages::describe_user_scram_credentials_request::UserName;
+use kafka_protocol::messages::{
+    AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest,
+};
+use serde::Serialize;
+
+use crate::client::topics::text;
+use crate::client::{Client, Connect};
+use crate::output::{Failure, Format, Row, check_said, help, render};
+
+/// Arguments of `fencepost user`.
+#[derive(Debug, Clone, Args)]
+pub(crate) struct User {
+    #[command(flatten)]
+    connect: Connect,
+    /// Output format
+    #[arg(long, global = true, value_enum, default_value_t)]
+    format: Format,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Clone, Subcommand)]
+enum Verb {
+    /// List SCRAM users
+    List,
+    /// Create a user, or change its password
+    Set {
+        #[command(flatten)]
+        named: Named,
+        /// File whose only line is the password; /dev/stdin reads it from a pipe
+        #[arg(long, value_name = "FILE")]
+        password_file: PathBuf,
+        /// Hash iterations, 4096 to 16384
+        #[arg(long, value_name = "N", default_value_t = 4096,
+              value_parser = clap::value_parser!(u32).range(4096..=16384))]
+        iterations: u32,
+    },
+    /// Delete a user's credentials. Its open connections and its ACLs remain
+    Delete(Named),
+}
+
+#[derive(Debug, Clone, Args)]
+struct Named {
+    /// User name, without User:
+    name: String,
+    /// SCRAM-SHA-256 or SCRAM-SHA-512 [default: both]
+    #[arg(long, value_parser = |name: &str| Scram::from_name(name).ok_or("not a SCRAM mechanism"))]
+    mechanism: Option<Scram>,
+}
+
+#[derive(Debug, Default, Serialize)]
+struct Credential {
+    user: String,
+    mechanism: &'static str,
+    iterations: i32,
+}
+
+impl Row for Credential {
+    const HEADINGS: &'static [&'static str] = &["USER", "MECHANISM", "ITERATIONS"];
+
+    fn cells(&self) -> Vec<String> {
+        vec![
+            self.user.clone(),
+            self.mechanism.to_owned(),
+            self.iterations.to_string(),
+        ]
+    }
+}
+
+impl User {
+    /// Runs the command.
+    pub(crate) async fn run(self) -> Result<String, Failure> {
+        if self.format == Format::Help {
+            return help::<Credential>();
+        }
+        let (client, blank) = (
+            &mut Client::new(&self.connect),
+            AlterUserScramCredentialsRequest::default,
+        );
+        let mut rows = Vec::new();
+        match &self.verb {
+            Verb::List => rows = list(client, None).await?,
+            Verb::Set {
+                named,
+                password_file,
+                iterations,
+            } => {
+                let password = password(password_file)?;
+                for scram in named.mechanisms() {
+                    let upsertion = scram.upsertion(&named.name, &password, *iterations);
+                    alter(client, blank().with_upsertions(vec![upsertion])).await?;
+                    rows.push(Credential {
+                        user: named.name.clone(),
+                        mechanism: scram.name(),
+                        iterations: iterations.cast_signed(),
+                    });
+                }
+            }
+            Verb::Delete(named) => {
+                rows = list(client, Some(&named.name)).await?;
+                rows.retain(|it| named.mechanisms().any(|scram| scram.name() == it.mechanism));
+                let held = rows.iter().filter_map(|it| Scram::from_name(it.mechanism));
+                for scram in held.collect::<Vec<_>>() {
+                    let deletion = ScramCredentialDeletion::default().with_name(text(&named.name));
+                    let deletion = deletion.with_mechanism(scram.code());
+                    alter(client, blank().with_deletions(vec![deletion])).await?;
+                }
+            }
+        }
+        render(&rows, self.format)
+    }
+}
+
+impl Named {
+    fn mechanisms(&self) -> impl Iterator<Item = Scram> {
+        (Scram::ALL.into_iter()).filter(|scram| self.mechanism.is_none_or(|it| it == *scram))
+    }
+}
+
+fn password(path: &std::path::Path) -> Result<String, Failure> {
+    let invalid =
+        |why: &dyn ToString| Failure::Usage(format!("{}: {}", path.display(), why.to_string()));
+    let text = read_text(path, 1).map_err(|error| invalid(&error))?;
+    let password = text.trim_end_matches(['\r', '\n']);
+    if password.is_empty() || password.contains(char::is_control) {
+        return Err(invalid(&"must hold one line, the password"));
+    }
+    Ok(password.to_owned())
+}
+
+async fn list(client: &mut Client, user: Option<&str>) -> Result<Vec<Credential>, Failure> {
+    let users = user.map(|it| vec![UserName::default().with_name(text(it))]);
+    let request = DescribeUserScramCredentialsRequest::default().with_users(users);
+    let response = client.call(None, |_| request).await?;
+    let what = || "DescribeUserScramCredentials".to_owned();
+    check_said(response.error_code, response.error_message.as_ref(), what)?;
+    let mut rows = Vec::new();
+    for result in response.results {
+        let what = || format!("user {}", result.user);
+        check_said(result.error_code, result.error_message.as_ref(), what)?;
+        rows.extend(result.credential_infos.iter().map(|it| Credential {
+            user: result.user.to_string(),
+            mechanism: Scram::from_code(it.mechanism).map_or("unknown", Scram::name),
+            iterations: it.iterations,
+        }));
+    }
+    Ok(rows)
+}
+
+/// Kafka takes only one credential of a user in a request.
+async fn alter(
+    client: &mut Client,
+    request: AlterUserScramCredentialsRequest,
+) -> Result<(), Failure> {
+    let response = client.call(None, |_| request).await?;
+    response.results.iter().try_for_each(|it| {
+        let what = || format!("user {}", it.user);
+        check_said(it.error_code, it.error_message.as_ref(), what)
+    })
+}

@@ -1,0 +1,186 @@
+//! Keys of TLS, SASL and ACLs. `config::security` checks those that are in use.
+
+use super::{Key, Kind, used};
+
+const INT: Kind = Kind::Int {
+    min: i32::MIN as i64,
+    max: i32::MAX as i64,
+};
+
+pub(super) const KEYS: &[Key] = &[
+    used(
+        "ssl.keystore.location",
+        Kind::Text,
+        "",
+        "The file with the broker's key and certificate chain. It is reloaded when it changes.",
+    ),
+    used(
+        "ssl.keystore.type",
+        Kind::Text,
+        "JKS",
+        "JKS, PKCS12 or PEM. The content of the file decides among these.",
+    ),
+    used(
+        "ssl.keystore.password",
+        Kind::Text,
+        "",
+        "The password of the key store.",
+    ),
+    used(
+        "ssl.key.password",
+        Kind::Text,
+        "",
+        "The password of the private key. Defaults to that of the key store.",
+    ),
+    used(
+        "ssl.keystore.key",
+        Kind::Text,
+        "",
+        "The private key in PEM, instead of a file.",
+    ),
+    used(
+        "ssl.keystore.certificate.chain",
+        Kind::Text,
+        "",
+        "The certificate chain in PEM, instead of a file.",
+    ),
+    used(
+        "ssl.truststore.location",
+        Kind::Text,
+        "",
+        "The file with the issuers of client certificates. It is reloaded when it changes.",
+    ),
+    used(
+        "ssl.truststore.type",
+        Kind::Text,
+        "JKS",
+        "As `ssl.keystore.type`.",
+    ),
+    used(
+        "ssl.truststore.password",
+        Kind::Text,
+        "",
+        "The password of the trust store.",
+    ),
+    used(
+        "ssl.truststore.certificates",
+        Kind::Text,
+        "",
+        "The trusted certificates in PEM, instead of a file.",
+    ),
+    used(
+        "ssl.client.auth",
+        Kind::Text,
+        "none",
+        "Whether client certificates are `required`, `requested` or not asked for (`none`). A \
+         SASL_SSL listener uses this key only with its own prefix.",
+    ),
+    used(
+        "ssl.principal.mapping.rules",
+        Kind::Text,
+        "DEFAULT",
+        "Rules that turn the subject of a client certificate into a user name.",
+    ),
+    used(
+        "ssl.enabled.protocols",
+        Kind::Text,
+        "TLSv1.2,TLSv1.3",
+        "The allowed TLS versions. Older ones in the list are left out.",
+    ),
+    used(
+        "ssl.cipher.suites",
+        Kind::Text,
+        "",
+        "The allowed cipher suites; all supported ones if empty. Only AES-GCM and ChaCha20 \
+         suites with forward secrecy are supported.",
+    ),
+    used(
+        "sasl.enabled.mechanisms",
+        Kind::Text,
+        "",
+        "A list of PLAIN, SCRAM-SHA-256 and SCRAM-SHA-512. Kafka's default, GSSAPI, is not \
+         supported.",
+    ),
+    used(
+        "sasl.jaas.config",
+        Kind::Text,
+        "",
+        "The PLAIN users. Usually set as `listener.name.NAME.plain.sasl.jaas.config`.",
+    ),
+    used(
+        "sasl.server.max.receive.size",
+        INT,
+        "524288",
+        "The maximum size of a request before authentication. It is never more than 16 KiB.",
+    ),
+    used(
+        "connections.max.reauth.ms",
+        Kind::Int {
+            min: i64::MIN,
+            max: i64::MAX,
+        },
+        "0",
+        "How long a SASL session lasts before the client must authenticate again; 0 means no \
+         limit.",
+    ),
+    used(
+        "connection.failed.authentication.delay.ms",
+        Kind::Int {
+            min: 0,
+            max: i32::MAX as i64,
+        },
+        "100",
+        "The delay before the response to a failed SASL authentication.",
+    ),
+    used(
+        "add.scram.file",
+        Kind::Text,
+        "",
+        "A file of SCRAM users, which are created if the cluster has never had any. Specific to \
+         Fencepost.",
+    ),
+    used(
+        "authorizer.class.name",
+        Kind::Text,
+        "",
+        "`org.apache.kafka.metadata.authorizer.StandardAuthorizer` enforces ACLs.",
+    ),
+    used(
+        "super.users",
+        Kind::Text,
+        "",
+        "Principals that ACLs do not restrict, separated by semicolons.",
+    ),
+    used(
+        "allow.everyone.if.no.acl.found",
+        Kind::Bool,
+        "false",
+        "Whether everyone may use a resource that no ACL covers.",
+    ),
+    used(
+        "inter.broker.listener.name",
+        Kind::Text,
+        "",
+        "The listener whose certificate the peer port uses; by default the first with TLS. If \
+         it has no TLS, this broker connects to the others in plaintext.",
+    ),
+    used(
+        "security.inter.broker.protocol",
+        Kind::Text,
+        "",
+        "If it is PLAINTEXT or SASL_PLAINTEXT, this broker connects to the others in plaintext.",
+    ),
+    used(
+        "admin.tls.enable",
+        Kind::Bool,
+        "false",
+        "Whether the admin port serves HTTPS, with the `ssl.*` keys or those with the prefix \
+         `listener.name.admin_port.`.",
+    ),
+    used(
+        "admin.read.token.file",
+        Kind::Text,
+        "",
+        "A file of read-only tokens for the admin port, one per line.",
+    ),
+];

@@ -1,0 +1,37 @@
+//! The value of `sasl.jaas.config`.
+
+use std::collections::BTreeMap;
+
+/// The words before the options, which are a login module and its flag, and the options. Stray
+/// words are added to the former.
+pub fn parse(entry: &str) -> (Vec<String>, BTreeMap<String, String>) {
+    let (mut head, mut options) = (Vec::new(), BTreeMap::new());
+    let mut words = words(entry).into_iter().peekable();
+    while let Some(word) = words.next() {
+        if words.next_if(|next| next == "=").is_some() {
+            options.insert(word, words.next().unwrap_or_default());
+        } else {
+            head.push(word);
+        }
+    }
+    (head, options)
+}
+
+/// Splits a JAAS entry into words, quoted strings and equals signs.
+fn words(entry: &str) -> Vec<String> {
+    let (mut words, mut chars) = (Vec::new(), entry.chars().peekable());
+    let separates = |c: char| c.is_whitespace() || c == ';';
+    while let Some(first) = chars.find(|c| !separates(*c)) {
+        let word: &mut String = words.push_mut(String::new());
+        if matches!(first, '"' | '\'') {
+            while let Some(c) = chars.next().filter(|c| *c != first) {
+                word.extend(if c == '\\' { chars.next() } else { Some(c) });
+            }
+        } else {
+            word.push(first);
+            let goes_on = |c: &char| first != '=' && *c != '=' && !separates(*c);
+            word.extend(std::iter::from_fn(|| chars.next_if(goes_on)));
+        }
+    }
+    words
+}

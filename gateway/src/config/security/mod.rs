@@ -1,0 +1,352 @@
+//! TLS, SASL and the authorizer, from Kafka's keys. Where one of them is in use, a key of its own
+//! that cannot be honored is an error.
+
+mod given;
+pub mod jaas;
+pub mod keystore;
+pub mod principal;
+mod tls;
+pub mod users;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use admin_api::Token;
+use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
+
+use self::given::Scope;
+pub(super) use self::given::{Given, shown};
+use self::principal::Rules;
+use self::tls::ClientAuth;
+pub(crate) use self::tls::Tls;
+use super::{ConfigError, ListenerConfig, Settings, listeners, read_text};
+use crate::protocol::scram::Scram;
+
+/// They differ only in where they keep ACLs.
+const AUTHORIZERS: [&str; 3] = [
+    "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    "kafka.security.authorizer.AclAuthorizer",
+    "kafka.security.auth.SimpleAclAuthorizer",
+];
+/// The largest frame before authentication. No supported token comes near it.
+const FRAME_MAX: i64 = 16 << 10;
+
+/// A SASL mechanism that a listener offers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Mechanism {
+    pub(crate) name: &'static str,
+    /// `None` for PLAIN.
+    pub(crate) scram: Option<Scram>,
+    /// How long a session lasts without re-authentication.
+    pub(crate) lifetime: Option<Duration>,
+}
+
+pub(crate) struct Sasl {
+    pub(crate) mechanisms: Vec<Mechanism>,
+    /// Of the PLAIN users.
+    pub(crate) passwords: BTreeMap<String, String>,
+    pub(crate) frame_max: usize,
+}
+
+impl fmt::Debug for Sasl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.mechanisms.fmt(f)
+    }
+}
+
+/// How the clients of one listener connect.
+#[derive(Debug)]
+pub(crate) struct ListenerSecurity {
+    pub(crate) tls: Option<Arc<Tls>>,
+    pub(crate) sasl: Option<Sasl>,
+    /// Set if a client's certificate gives it its principal.
+    pub(crate) rules: Option<Rules>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Authorizer {
+    pub(crate) super_users: BTreeSet<String>,
+    /// The decision about a resource without ACLs.
+    pub(crate) allows_unlisted: bool,
+}
+
+/// The checked values of the security keys, with their files loaded.
+#[derive(Debug)]
+pub(crate) struct SecurityConfig {
+    /// In the order of `listeners`.
+    pub(crate) listeners: Vec<ListenerSecurity>,
+    pub(crate) authorizer: Option<Authorizer>,
+    pub(crate) failure_delay: Duration,
+    /// What the peer port offers, and whether this broker connects to others with TLS.
+    pub(crate) peer_tls: Option<Arc<Tls>>,
+    pub(crate) encrypts_peers: bool,
+    pub(crate) admin_tls: Option<Arc<Tls>>,
+    pub(crate) read_tokens: Vec<Token>,
+    pub(crate) warnings: Vec<String>,
+}
+
+impl SecurityConfig {
+    pub(crate) fn new(settings: &Settings, open: &[ListenerConfig]) -> Result<Self, ConfigError> {
+        let mut names: Vec<&str> = open.iter().map(|it| it.name.as_str()).collect();
+        names.push(ADMIN_PORT);
+        let (scopes, strays) = settings.security.scopes(&names);
+        let (authorizer, protocols) = (authorizer(settings)?, listeners::protocols(settings)?);
+        let protocol = |name: &str| protocols.get(name).map_or("", String::as_str);
+        let mut all = Vec::new();
+        for (listener, scope) in open.iter().zip(&scopes) {
+            let protocol = protocol(&listener.name);
+            if protocol != "PLAINTEXT" || authorizer.is_some() {
+                scope.reject_unsupported(&["principal.builder."])?;
+            }
+            all.push(ListenerSecurity::new(scope, &listener.name, protocol)?);
+        }
+        let [peers, peer_protocol] = [
+            "inter.broker.listener.name",
+            "security.inter.broker.protocol",
+        ]
+        .map(|key| settings.get(key).value.to_ascii_uppercase());
+        let encrypted = names
+            .iter()
+            .zip(&scopes)
+            .filter(|it| protocol(it.0).ends_with("SSL"));
+        let peer_scope = encrypted.min_by_key(|it| **it.0 != peers).map(|it| it.1);
+        let admin_scope = scopes.last().filter(|_| settings.is("admin.tls.enable"));
+        let tls = |scope| Tls::new(scope, ClientAuth::None);
+        let is_plain = |protocol: &str| protocol.ends_with("PLAINTEXT");
+        let delay = settings.number("connection.failed.authentication.delay.ms")?;
+        if peer_scope.is_some() {
+            let controllers = settings.get("controller.listener.names").value;
+            let known = protocols.keys().map(String::as_str).chain([ADMIN_PORT]);
+            let known: Vec<_> = known.chain(controllers.split(',').map(str::trim)).collect();
+            settings.security.reject_stray_client_auth(&known)?;
+        }
+        if Path::new(&settings.get(SCRAM_FILE).value).exists() {
+            initial_users(settings)?;
+        }
+        Ok(Self {
+            warnings: warnings(settings, &all, &strays),
+            listeners: all,
+            authorizer,
+            failure_delay: Duration::from_millis(delay),
+            peer_tls: peer_scope.map(tls).transpose()?,
+            encrypts_peers: peer_scope.is_some()
+                && !is_plain(protocol(&peers))
+                && !is_plain(&peer_protocol),
+            admin_tls: admin_scope.map(tls).transpose()?,
+            read_tokens: read_tokens(settings)?,
+        })
+    }
+
+    pub(crate) fn all_tls(&self) -> impl Iterator<Item = &Arc<Tls>> {
+        let listeners = self.listeners.iter().filter_map(|it| it.tls.as_ref());
+        listeners.chain(&self.peer_tls).chain(&self.admin_tls)
+    }
+}
+
+/// Keys that look like protection, and that have no effect here, as in Kafka.
+fn warnings(settings: &Settings, listeners: &[ListenerSecurity], strays: &[&str]) -> Vec<String> {
+    let strays = strays.iter().filter(|name| Given::is_of_listener(name));
+    let mut all: Vec<_> = strays
+        .map(|name| (*name, "no open listener has that name"))
+        .collect();
+    let is_set = |key| !["", "none"].contains(&&*settings.get(key).value);
+    if is_set("super.users") && !is_set("authorizer.class.name") {
+        all.push((
+            "super.users",
+            "there is no authorizer, so every client may do everything",
+        ));
+    }
+    if is_set("ssl.client.auth") && listeners.iter().all(|it| it.rules.is_none()) {
+        all.push((
+            "ssl.client.auth",
+            "there is no SSL listener; SASL_SSL needs the listener.name. prefix",
+        ));
+    }
+    let line = |(key, why)| format!("{key} is ignored because {why}");
+    all.into_iter().map(line).collect()
+}
+
+/// The listener name under which the admin port has its own TLS keys.
+const ADMIN_PORT: &str = "admin_port";
+const SCRAM_FILE: &str = "add.scram.file";
+
+impl ListenerSecurity {
+    fn new(scope: &Scope, name: &str, protocol: &str) -> Result<Self, ConfigError> {
+        let sasl = protocol
+            .starts_with("SASL")
+            .then(|| sasl(scope, name))
+            .transpose()?;
+        if !protocol.ends_with("SSL") {
+            return Ok(Self {
+                tls: None,
+                sasl,
+                rules: None,
+            });
+        }
+        let key = "ssl.client.auth";
+        // As in Kafka, a SASL listener asks for certificates only by its own key.
+        let asked = scope
+            .get(key)?
+            .filter(|_| sasl.is_none() || scope.has_own(key));
+        let client_auth = match asked.map(str::to_ascii_lowercase).as_deref() {
+            None | Some("none") => ClientAuth::None,
+            Some("requested") => ClientAuth::Requested,
+            Some("required") => ClientAuth::Required,
+            Some(_) => return Err(scope.refuse(key, "none, requested or required")),
+        };
+        let key = "ssl.principal.mapping.rules";
+        let rules = Rules::parse(scope.get(key)?.unwrap_or("DEFAULT")).ok_or_else(|| {
+            let allowed = "a list of DEFAULT and RULE:PATTERN/REPLACEMENT/, without look-around";
+            scope.refuse(key, allowed)
+        })?;
+        Ok(Self {
+            tls: Some(Tls::new(scope, client_auth)?),
+            rules: sasl.is_none().then_some(rules),
+            sasl,
+        })
+    }
+
+    /// Whether a client has anything to do before its first request.
+    pub(crate) fn is_secured(&self) -> bool {
+        self.tls.is_some() || self.sasl.is_some()
+    }
+}
+
+fn sasl(scope: &Scope, listener: &str) -> Result<Sasl, ConfigError> {
+    let key = "sasl.enabled.mechanisms";
+    let refuse = |why: String| {
+        scope.refuse(
+            key,
+            format!("a list of PLAIN, SCRAM-SHA-256 and SCRAM-SHA-512; {why}"),
+        )
+    };
+    let (mut mechanisms, mut passwords) = (Vec::new(), BTreeMap::new());
+    for name in scope.list(key)? {
+        let scram = Scram::from_name(name);
+        if scram.is_none() && !name.eq_ignore_ascii_case("PLAIN") {
+            return Err(refuse(format!("{name} is not supported")));
+        }
+        let key = scope.of_mechanism(name, "sasl.jaas.config");
+        match scram {
+            None => passwords = plain_users(scope, &key, listener)?,
+            Some(_) if key == "sasl.jaas.config" => {}
+            Some(_) => drop(login_options(scope, &key, "scram.ScramLoginModule")?),
+        }
+        let lifetime = scope.number(&scope.of_mechanism(name, "connections.max.reauth.ms"))?;
+        let lifetime = lifetime.filter(|ms| *ms > 0).map(i64::cast_unsigned);
+        mechanisms.push(Mechanism {
+            name: scram.map_or("PLAIN", Scram::name),
+            scram,
+            lifetime: lifetime.map(Duration::from_millis),
+        });
+    }
+    if mechanisms.is_empty() {
+        return Err(refuse(format!("listener {listener} uses SASL")));
+    }
+    scope.reject_unsupported(&["sasl.", "delegation.token."])?;
+    let frame_max = scope
+        .number("sasl.server.max.receive.size")?
+        .unwrap_or(FRAME_MAX);
+    Ok(Sasl {
+        mechanisms,
+        passwords,
+        frame_max: frame_max.min(FRAME_MAX).try_into().unwrap_or(0),
+    })
+}
+
+fn login_options(
+    scope: &Scope,
+    key: &str,
+    module: &str,
+) -> Result<BTreeMap<String, String>, ConfigError> {
+    let module = format!("org.apache.kafka.common.security.{module}");
+    let (head, options) = jaas::parse(scope.get(key)?.unwrap_or_default());
+    match &head[..] {
+        [] => Ok(BTreeMap::new()),
+        [found, _flag] if *found == module => Ok(options),
+        _ => Err(scope.refuse(
+            key,
+            format!("one entry: {module} required NAME=\"VALUE\" ...;"),
+        )),
+    }
+}
+
+fn plain_users(
+    scope: &Scope,
+    key: &str,
+    listener: &str,
+) -> Result<BTreeMap<String, String>, ConfigError> {
+    let options = login_options(scope, key, "plain.PlainLoginModule")?.into_iter();
+    let users = options.filter_map(|(name, it)| Some((name.strip_prefix("user_")?.to_owned(), it)));
+    let users: BTreeMap<_, _> = users.collect();
+    if users.is_empty() {
+        let listener = listener.to_ascii_lowercase();
+        let allowed = format!(
+            "an entry with user_NAME=\"PASSWORD\" options, because PLAIN is enabled; set \
+             listener.name.{listener}.plain.sasl.jaas.config (a JAAS file is not read)"
+        );
+        return Err(scope.refuse(key, allowed));
+    }
+    Ok(users)
+}
+
+fn authorizer(settings: &Settings) -> Result<Option<Authorizer>, ConfigError> {
+    let class = settings.get("authorizer.class.name").value;
+    if class.is_empty() {
+        return Ok(None);
+    }
+    if !AUTHORIZERS.contains(&&*class) {
+        return Err(settings.refuse("authorizer.class.name", AUTHORIZERS[0]));
+    }
+    let users = settings.get("super.users").value;
+    let users = users.split(';').map(str::trim).filter(|it| !it.is_empty());
+    if users
+        .clone()
+        .any(|user| !user.contains(':') || user.contains(",User:"))
+    {
+        return Err(settings.refuse(
+            "super.users",
+            "a list of User:NAME, separated by semicolons",
+        ));
+    }
+    Ok(Some(Authorizer {
+        super_users: users.map(str::to_owned).collect(),
+        allows_unlisted: settings.is("allow.everyone.if.no.acl.found"),
+    }))
+}
+
+/// The text of the file that a key names; empty if it names none.
+fn named_file(settings: &Settings, key: &str) -> Result<String, ConfigError> {
+    match &*settings.get(key).value {
+        "" => Ok(String::new()),
+        path => read_text(Path::new(path), 1)
+            .map_err(|error| settings.refuse(key, format!("a readable file: {error}"))),
+    }
+}
+
+fn read_tokens(settings: &Settings) -> Result<Vec<Token>, ConfigError> {
+    let key = "admin.read.token.file";
+    let text = named_file(settings, key)?;
+    let tokens: Result<Vec<_>, _> = text.split_whitespace().map(Token::new).collect();
+    let tokens = tokens.map_err(|why| settings.refuse(key, format!("a file of tokens; {why}")))?;
+    if !settings.get(key).value.is_empty() && settings.get("admin.token.file").value.is_empty() {
+        return Err(settings.refuse(key, "set together with admin.token.file"));
+    }
+    Ok(tokens)
+}
+
+/// The users of `add.scram.file`.
+pub(crate) fn initial_users(
+    settings: &Settings,
+) -> Result<Vec<ScramCredentialUpsertion>, ConfigError> {
+    users::parse(&named_file(settings, SCRAM_FILE)?).map_err(|line| {
+        let form = "SCRAM-SHA-512=[name=NAME,password=PASSWORD]";
+        settings.refuse(
+            SCRAM_FILE,
+            format!("a file of lines like {form}, but line {line} is not"),
+        )
+    })
+}

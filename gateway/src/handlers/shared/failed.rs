@@ -1,0 +1,84 @@
+//! The response that fails the whole of a request to the controller.
+
+use std::collections::BTreeSet;
+
+use coordinator::service::cluster::NodeError;
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages as kp;
+
+use crate::handlers::text;
+use crate::protocol::api::{ApiRequest, ApiResponse};
+
+/// The response to a change, unless writing it to the volume failed.
+pub(crate) fn unless_written(
+    request: &ApiRequest,
+    outcome: Result<ApiResponse, NodeError>,
+) -> ApiResponse {
+    let code = ResponseError::KafkaStorageError;
+    outcome.unwrap_or_else(|error| failed(request, code, &error.to_string()))
+}
+
+pub(crate) fn failed(request: &ApiRequest, error: ResponseError, why: &str) -> ApiResponse {
+    let code = error.code();
+    /// A response with one failed result for each item; `fill` copies what identifies the item.
+    macro_rules! failed {
+        ($api:ident . $list:ident, $items:expr, |$result:ident, $item:pat_param| $fill:expr) => {{
+            let mut response = ApiResponse::$api(Box::default());
+            if let ApiResponse::$api(body) = &mut response {
+                for $item in $items {
+                    let $result = body.$list.push_mut(Default::default());
+                    $fill;
+                    ($result.error_code, $result.error_message) = (code, Some(text(why)));
+                }
+            }
+            response
+        }};
+    }
+    match request {
+        ApiRequest::CreateTopics(it) => {
+            failed!(CreateTopics.topics, &it.topics, |to, of| to.name =
+                of.name.clone())
+        }
+        ApiRequest::CreatePartitions(it) => {
+            failed!(CreatePartitions.results, &it.topics, |to, of| to.name =
+                of.name.clone())
+        }
+        ApiRequest::DeleteTopics(it) => {
+            let by_name = it
+                .topic_names
+                .iter()
+                .map(|name| (Some(name.clone()), uuid::Uuid::nil()));
+            let all = by_name.chain(it.topics.iter().map(|of| (of.name.clone(), of.topic_id)));
+            failed!(DeleteTopics.responses, all, |to, of| (
+                to.name,
+                to.topic_id
+            ) = of)
+        }
+        ApiRequest::AlterConfigs(it) => failed!(AlterConfigs.responses, &it.resources, |to, of| {
+            (to.resource_type, to.resource_name) = (of.resource_type, of.resource_name.clone());
+        }),
+        ApiRequest::IncrementalAlterConfigs(it) => {
+            failed!(
+                IncrementalAlterConfigs.responses,
+                &it.resources,
+                |to, of| {
+                    (to.resource_type, to.resource_name) =
+                        (of.resource_type, of.resource_name.clone());
+                }
+            )
+        }
+        ApiRequest::CreateAcls(it) => failed!(CreateAcls.results, &it.creations, |to, _| {}),
+        ApiRequest::DeleteAcls(it) => failed!(DeleteAcls.filter_results, &it.filters, |to, _| {}),
+        ApiRequest::AlterUserScramCredentials(it) => {
+            let deleted = it.deletions.iter().map(|it| &it.name);
+            let users = deleted.chain(it.upsertions.iter().map(|it| &it.name));
+            let users: BTreeSet<_> = users.cloned().collect();
+            failed!(AlterUserScramCredentials.results, users, |to, of| to.user =
+                of)
+        }
+        _ => {
+            let response = kp::UpdateFeaturesResponse::default().with_error_code(code);
+            ApiResponse::UpdateFeatures(Box::new(response.with_error_message(Some(text(why)))))
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! DescribeUserScramCredentials (key 50) and AlterUserScramCredentials (key 51), version 0.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use coordinator::volume::format::Credential;
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages as kp;
+use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
+use kafka_protocol::messages::alter_user_scram_credentials_response as altered;
+use kafka_protocol::messages::describe_user_scram_credentials_response::{
+    CredentialInfo, DescribeUserScramCredentialsResult,
+};
+
+use super::shared::failed::{failed, unless_written};
+use super::text;
+use crate::broker::Broker;
+use crate::protocol::api::{ApiRequest, ApiResponse, Staged};
+use crate::protocol::scram::{ITERATIONS, Scram};
+
+type Credentials = BTreeSet<Credential>;
+type Refusal = (ResponseError, &'static str);
+/// A mechanism's code, and its new credential or `None` to delete it.
+type Change<'a> = (i8, Option<&'a ScramCredentialUpsertion>);
+
+const NOT_FOUND: Refusal = (
+    ResponseError::ResourceNotFound,
+    "The credential does not exist.",
+);
+const TWICE: Refusal = (
+    ResponseError::DuplicateResource,
+    "The user is named more than once.",
+);
+/// Of a user's name and of a salt.
+const LEN_MAX: usize = 1024;
+
+pub(crate) fn describe(
+    broker: &Broker,
+    request: &kp::DescribeUserScramCredentialsRequest,
+) -> Staged<ApiResponse> {
+    let all = broker
+        .node()
+        .and_then(|it| it.security().credentials.clone());
+    let all = all.unwrap_or_default();
+    let mut is_repeated = BTreeMap::new();
+    for user in request.users.iter().flatten() {
+        is_repeated.insert(&*user.name, is_repeated.contains_key(&*user.name));
+    }
+    if is_repeated.is_empty() {
+        is_repeated.extend(all.iter().map(|it| (&*it.user, false)));
+    }
+    let results = is_repeated.into_iter().map(|(user, is_repeated)| {
+        let infos = Scram::ALL.into_iter().filter_map(|scram| {
+            let iterations = Credential::find(&all, user, scram.name())?.iterations;
+            let info = CredentialInfo::default().with_mechanism(scram.code());
+            Some(info.with_iterations(iterations.cast_signed()))
+        });
+        let infos: Vec<_> = infos.filter(|_| !is_repeated).collect();
+        let error = (infos.is_empty()).then_some(if is_repeated { TWICE } else { NOT_FOUND });
+        DescribeUserScramCredentialsResult::default()
+            .with_user(text(user))
+            .with_error_code(error.map_or(0, |it| it.0.code()))
+            .with_error_message(error.map(|it| text(it.1)))
+            .with_credential_infos(infos)
+    });
+    let response = kp::DescribeUserScramCredentialsResponse::default();
+    let response = response.with_results(results.collect());
+    Staged::Now(ApiResponse::DescribeUserScramCredentials(Box::new(
+        response,
+    )))
+}
+
+pub(crate) fn alter(
+    broker: &Arc<Broker>,
+    asked: Box<kp::AlterUserScramCredentialsRequest>,
+) -> Staged<ApiResponse> {
+    let request = ApiRequest::AlterUserScramCredentials(asked.clone());
+    let Some(node) = broker.node().cloned() else {
+        let why = "This broker has no volume.";
+        return Staged::Now(failed(&request, ResponseError::SecurityDisabled, why));
+    };
+    let edit = move |all: &mut Credentials| {
+        let deletions = (asked.deletions.iter()).map(|it| (&it.name, (it.mechanism, None)));
+        let upsertions = (asked.upsertions.iter()).map(|it| (&it.name, (it.mechanism, Some(it))));
+        let mut by_user: BTreeMap<&str, Vec<Change<'_>>> = BTreeMap::new();
+        for (user, change) in deletions.chain(upsertions) {
+            by_user.entry(user).or_default().push(change);
+        }
+        let results = by_user.into_iter().map(|(user, changes)| {
+            let error = apply(all, user, &changes).err();
+            altered::AlterUserScramCredentialsResult::default()
+                .with_user(text(user))
+                .with_error_code(error.map_or(0, |it| it.0.code()))
+                .with_error_message(error.map(|it| text(it.1)))
+        });
+        let response = kp::AlterUserScramCredentialsResponse::default();
+        ApiResponse::AlterUserScramCredentials(Box::new(response.with_results(results.collect())))
+    };
+    Staged::Later(Box::pin(async move {
+        unless_written(&request, node.change_credentials(edit).await)
+    }))
+}
+
+/// Applies all changes of a user, or none.
+fn apply(all: &mut Credentials, user: &str, changes: &[Change<'_>]) -> Result<(), Refusal> {
+    if user.is_empty() || user.len() > LEN_MAX {
+        let why = "A user name must have 1 to 1024 bytes.";
+        return Err((ResponseError::UnacceptableCredential, why));
+    }
+    let mut planned = BTreeMap::new();
+    for (code, upsertion) in changes {
+        let unknown = (
+            ResponseError::UnsupportedSaslMechanism,
+            "Unknown SCRAM mechanism.",
+        );
+        let scram = Scram::from_code(*code).ok_or(unknown)?;
+        let new = upsertion.map(|it| credential(scram, it)).transpose()?;
+        let old = Credential::find(all, user, scram.name()).cloned();
+        if planned.insert(scram, (old, new)).is_some() {
+            return Err(TWICE);
+        }
+    }
+    if planned.values().any(|it| matches!(it, (None, None))) {
+        return Err(NOT_FOUND);
+    }
+    for (old, new) in planned.into_values() {
+        if let Some(old) = old {
+            all.remove(&old);
+        }
+        all.extend(new);
+    }
+    Ok(())
+}
+
+fn credential(scram: Scram, it: &ScramCredentialUpsertion) -> Result<Credential, Refusal> {
+    let unacceptable = |why| Err((ResponseError::UnacceptableCredential, why));
+    let mut credential = Credential::blank(&it.name, scram.name());
+    credential.iterations = it.iterations.cast_unsigned();
+    if !ITERATIONS.contains(&credential.iterations) {
+        return unacceptable("The iterations must be 4096 to 16384.");
+    }
+    if it.salted_password.len() != scram.key_len() || !(1..=LEN_MAX).contains(&it.salt.len()) {
+        return unacceptable("The salt or the salted password has an invalid length.");
+    }
+    let [client_key, server_key] = scram.keys(&it.salted_password);
+    credential.salt = it.salt.to_vec();
+    (credential.stored_key, credential.server_key) = (scram.hash(&client_key), server_key);
+    Ok(credential)
+}

@@ -1,0 +1,160 @@
+//! Runs the SASL exchange, and hides the layers below from a client that has not completed it. A
+//! request that it rejects is never decoded.
+
+use std::future::{Ready, ready};
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use futures_util::future::Either;
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages as kp;
+use kafka_protocol::protocol::StrBytes;
+use tower::{Layer, Service};
+
+use super::guard_decode::decode;
+use super::request::{Ordered, RawRequest};
+use crate::config::security::Sasl;
+use crate::protocol::api::{ApiRequest, ApiResponse, CloseReason, RequestContext, Staged};
+use crate::protocol::sasl::Step;
+use crate::protocol::scram;
+use crate::security::{Admission, Security, Session};
+
+/// The same for an unknown user and a wrong password.
+const INVALID: &str = "Authentication failed: Invalid username or password";
+
+/// See the module.
+#[derive(Debug, Clone)]
+pub(crate) struct AuthenticateLayer(pub(crate) Option<Arc<Security>>);
+
+impl<S> Layer<S> for AuthenticateLayer {
+    type Service = Authenticate<S>;
+
+    fn layer(&self, inner: S) -> Authenticate<S> {
+        let security = self.0.clone();
+        Authenticate { inner, security }
+    }
+}
+
+/// The service of [`AuthenticateLayer`].
+#[derive(Debug, Clone)]
+pub(crate) struct Authenticate<S> {
+    inner: S,
+    security: Option<Arc<Security>>,
+}
+
+impl<S> Service<RawRequest> for Authenticate<S>
+where
+    S: Service<RawRequest, Response = Ordered, Error = CloseReason>,
+{
+    type Response = Ordered;
+    type Error = CloseReason;
+    type Future = Either<Ready<Result<Ordered, CloseReason>>, S::Future>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), CloseReason>> {
+        self.inner.poll_ready(cx)
+    }
+
+    fn call(&mut self, request: RawRequest) -> Self::Future {
+        let connection = &request.connection;
+        let Some((security, sasl)) = self.security.as_ref().and_then(|security| {
+            let listener = security.config.listeners.get(connection.listener)?;
+            Some((security, listener.sasl.as_ref()?))
+        }) else {
+            return Either::Right(self.inner.call(request));
+        };
+        let Some(session) = security.session(connection.id) else {
+            return Either::Left(ready(Err(CloseReason::Over)));
+        };
+        let admission = (session.lock()).admit(request.key, request.version, request.received);
+        Either::Left(ready(match admission {
+            Admission::Pass => return Either::Right(self.inner.call(request)),
+            Admission::Sasl => exchange(security, sasl, &mut session.lock(), request),
+            Admission::Close(reason) => {
+                let principal = session.lock().principal().cloned().unwrap_or_default();
+                let user = principal.strip_prefix("User:").unwrap_or_default();
+                security.failed(connection.peer, ("other", user), reason);
+                Err(CloseReason::Over)
+            }
+        }))
+    }
+}
+
+fn exchange(
+    security: &Security,
+    sasl: &Sasl,
+    session: &mut Session,
+    raw: RawRequest,
+) -> Result<Ordered, CloseReason> {
+    let decoded = decode(raw)?;
+    let context = &decoded.context;
+    let response = match &decoded.request {
+        ApiRequest::SaslHandshake(it) => handshake(security, sasl, session, context, &it.mechanism),
+        ApiRequest::SaslAuthenticate(it) => {
+            token(security, sasl, session, context, &it.auth_bytes)?
+        }
+        _ => return Err(CloseReason::Internal),
+    };
+    let answer = if session.has_failed() {
+        let delay = security.clock.sleep(security.config.failure_delay);
+        Staged::Parked(Box::pin(async move {
+            delay.await;
+            response
+        }))
+    } else {
+        Staged::Now(response)
+    };
+    Ok(Ordered::new(
+        answer,
+        context.version,
+        decoded.correlation_id,
+    ))
+}
+
+fn handshake(
+    security: &Security,
+    sasl: &Sasl,
+    session: &mut Session,
+    context: &RequestContext,
+    wanted: &str,
+) -> ApiResponse {
+    let offered = sasl.mechanisms.iter();
+    let names = offered.clone().map(|it| StrBytes::from_static_str(it.name));
+    let mut response = kp::SaslHandshakeResponse::default().with_mechanisms(names.collect());
+    session.begin(offered.copied().find(|it| it.name == wanted));
+    if session.has_failed() {
+        let reason = format!("the mechanism {wanted:.30} is not enabled");
+        security.failed(context.connection.peer, ("other", ""), &reason);
+        response.error_code = ResponseError::UnsupportedSaslMechanism.code();
+    }
+    ApiResponse::SaslHandshake(Box::new(response))
+}
+
+fn token(
+    security: &Security,
+    sasl: &Sasl,
+    session: &mut Session,
+    context: &RequestContext,
+    token: &[u8],
+) -> Result<ApiResponse, CloseReason> {
+    let credentials = security.node.security().credentials.clone();
+    let users = (&sasl.passwords, &*credentials.unwrap_or_default());
+    let step = session.step((token, &scram::nonce()), users, context.received);
+    let (mechanism, step) = step.ok_or(CloseReason::Internal)?;
+    let mut response = kp::SaslAuthenticateResponse::default().with_error_message(None);
+    match step {
+        Step::Challenge(token) => response.auth_bytes = token.into(),
+        Step::Done(_, token) => {
+            security.metrics.authenticated(mechanism.name, true);
+            response.auth_bytes = token.into();
+            let lifetime = mechanism.lifetime.unwrap_or_default().as_millis();
+            response.session_lifetime_ms = lifetime.try_into().unwrap_or(i64::MAX);
+        }
+        Step::Failed(user) => {
+            let (peer, reason) = (context.connection.peer, "invalid username or password");
+            security.failed(peer, (mechanism.name, &user), reason);
+            response.error_code = ResponseError::SaslAuthenticationFailed.code();
+            response.error_message = Some(StrBytes::from_static_str(INVALID));
+        }
+    }
+    Ok(ApiResponse::SaslAuthenticate(Box::new(response)))
+}

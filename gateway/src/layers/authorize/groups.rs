@@ -1,0 +1,131 @@
+//! The rules of the APIs about groups and their offsets.
+
+use std::collections::BTreeSet;
+
+use coordinator::machine::acl::Operation::{ClusterAction, Delete, Describe, Read};
+use coordinator::machine::acl::Resource::{Group, Topic, TransactionalId};
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages as kp;
+
+use super::ruling::{Check, Ruling};
+
+pub(super) fn find_coordinator(
+    c: &Check<'_>,
+    request: &mut kp::FindCoordinatorRequest,
+) -> Result<Ruling, ResponseError> {
+    let key_type = request.key_type;
+    let judge = |key: &str| match key_type {
+        0 => c.need(Describe, Group, key),
+        1 => c.need(Describe, TransactionalId, key),
+        _ => c.need_on_cluster(ClusterAction),
+    };
+    if c.version < 4 {
+        return judge(&request.key).map(|()| Ruling::Pass);
+    }
+    Ok(sift!(
+        request.coordinator_keys,
+        |key| judge(key),
+        FindCoordinator.coordinators,
+        |result, code| {
+            (result.key, result.error_code, result.error_message) = (key, code, None);
+            (result.node_id, result.port) = ((-1).into(), -1);
+        }
+    ))
+}
+
+pub(super) fn consumer_heartbeat(
+    c: &Check<'_>,
+    request: &kp::ConsumerGroupHeartbeatRequest,
+) -> Ruling {
+    let mut topics = request.subscribed_topic_names.iter().flatten();
+    let allowed = c.need(Read, Group, &request.group_id);
+    match allowed.and_then(|()| topics.try_for_each(|name| c.need(Describe, Topic, name))) {
+        Ok(()) => Ruling::Pass,
+        Err(error) => respond!(ConsumerGroupHeartbeat, |it| it.error_code = error.code()),
+    }
+}
+
+pub(super) fn consumer_describe(
+    c: &Check<'_>,
+    request: &mut kp::ConsumerGroupDescribeRequest,
+) -> Ruling {
+    sift!(
+        request.group_ids,
+        |id| c.need(Describe, Group, id),
+        ConsumerGroupDescribe.groups,
+        |result, code| (result.group_id, result.error_code) = (id, code)
+    )
+}
+
+pub(super) fn describe(c: &Check<'_>, request: &mut kp::DescribeGroupsRequest) -> Ruling {
+    let ruling = sift!(
+        request.groups,
+        |id| c.need(Describe, Group, id),
+        DescribeGroups.groups,
+        |result, code| (result.group_id, result.error_code) = (id, code)
+    );
+    let access = c.access.clone();
+    ruling.after(amend!(DescribeGroups, |body| for it in &mut body.groups {
+        it.authorized_operations = access.operations(it.authorized_operations, Group, &it.group_id);
+    }))
+}
+
+pub(super) fn list(c: &Check<'_>) -> Ruling {
+    if c.access.has_on_cluster(Describe) {
+        return Ruling::Pass;
+    }
+    let access = c.access.clone();
+    Ruling::Amend(amend!(ListGroups, |body| {
+        (body.groups).retain(|it| access.has(Describe, Group, &it.group_id));
+    }))
+}
+
+pub(super) fn delete(c: &Check<'_>, request: &mut kp::DeleteGroupsRequest) -> Ruling {
+    sift!(
+        request.groups_names,
+        |id| c.need(Delete, Group, id),
+        DeleteGroups.results,
+        |result, code| (result.group_id, result.error_code) = (id, code)
+    )
+}
+
+/// Hides the offsets of denied topics: by omission if all were asked for, and otherwise by an
+/// error.
+macro_rules! hide {
+    ($access:ident, $topics:expr, $is_all:expr) => {
+        if $is_all {
+            $topics.retain(|it| $access.has(Describe, Topic, &it.name));
+        }
+        let denied = $topics.iter_mut();
+        let denied = denied.filter(|it| !$access.may(Describe, Topic, &it.name));
+        for it in denied.flat_map(|it| &mut it.partitions) {
+            (it.committed_offset, it.committed_leader_epoch) = (-1, -1);
+            it.metadata = Some(Default::default());
+            it.error_code = ResponseError::TopicAuthorizationFailed.code();
+        }
+    };
+}
+
+pub(super) fn fetch_offsets(
+    c: &Check<'_>,
+    request: &mut kp::OffsetFetchRequest,
+) -> Result<Ruling, ResponseError> {
+    if c.version < 8 {
+        c.need(Describe, Group, &request.group_id)?;
+    }
+    let ruling = sift!(
+        request.groups,
+        |it| c.need(Describe, Group, &it.group_id),
+        OffsetFetch.groups,
+        |result, code| (result.group_id, result.error_code) = (it.group_id, code)
+    );
+    let whole = request.groups.iter().filter(|it| it.topics.is_none());
+    let whole: BTreeSet<_> = whole.map(|it| it.group_id.clone()).collect();
+    let (access, is_all) = (c.access.clone(), request.topics.is_none());
+    Ok(ruling.after(amend!(OffsetFetch, |body| {
+        hide!(access, body.topics, is_all);
+        for group in &mut body.groups {
+            hide!(access, group.topics, whole.contains(&group.group_id));
+        }
+    })))
+}

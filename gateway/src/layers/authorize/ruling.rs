@@ -1,0 +1,179 @@
+//! What the rules are written with. The messages of different APIs share field names but no trait,
+//! so most of it is macros.
+
+use coordinator::machine::acl::{CLUSTER, Operation, Resource};
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::protocol::StrBytes;
+
+use crate::broker::Broker;
+use crate::config::mirror::is_mirror_config;
+use crate::handlers::shared::config_resource::{GROUP, TOPIC};
+use crate::protocol::api::ApiResponse;
+use crate::security::Access;
+
+pub(super) type Amend = Box<dyn FnOnce(ApiResponse) -> ApiResponse + Send>;
+
+/// What becomes of a request.
+pub(super) enum Ruling {
+    Pass,
+    /// It is served, and its response is changed.
+    Amend(Amend),
+    /// It is not served.
+    Respond(ApiResponse),
+}
+
+impl Ruling {
+    /// Changes the handler's response first, if there is one.
+    pub(super) fn after(self, first: Amend) -> Self {
+        match self {
+            Self::Pass => Self::Amend(first),
+            Self::Amend(second) => Self::Amend(Box::new(|response| second(first(response)))),
+            Self::Respond(_) => self,
+        }
+    }
+}
+
+/// What a rule knows besides the request.
+pub(super) struct Check<'a> {
+    pub(super) broker: &'a Broker,
+    pub(super) access: Access,
+    pub(super) version: i16,
+}
+
+pub(super) type Allowed = Result<(), ResponseError>;
+
+impl Check<'_> {
+    pub(super) fn need(&self, operation: Operation, resource: Resource, name: &str) -> Allowed {
+        let is_allowed = self.access.may(operation, resource, name);
+        is_allowed.then_some(()).ok_or(match resource {
+            Resource::Topic => ResponseError::TopicAuthorizationFailed,
+            Resource::Group => ResponseError::GroupAuthorizationFailed,
+            Resource::TransactionalId => ResponseError::TransactionalIdAuthorizationFailed,
+            _ => ResponseError::ClusterAuthorizationFailed,
+        })
+    }
+
+    pub(super) fn need_on_cluster(&self, operation: Operation) -> Allowed {
+        self.need(operation, Resource::Cluster, CLUSTER)
+    }
+
+    /// For a resource of the config APIs.
+    pub(super) fn need_on_configs(&self, operation: Operation, kind: i8, name: &str) -> Allowed {
+        match kind {
+            TOPIC => self.need(operation, Resource::Topic, name),
+            GROUP => self.need(operation, Resource::Group, name),
+            _ => self.need_on_cluster(operation),
+        }
+    }
+
+    /// The configs that make a topic a mirror need the right to import.
+    pub(super) fn need_to_set<'a>(&self, mut names: impl Iterator<Item = &'a StrBytes>) -> Allowed {
+        let is_allowed = !names.any(|name| is_mirror_config(name)) || self.access.may_administer();
+        (is_allowed.then_some(())).ok_or(ResponseError::ClusterAuthorizationFailed)
+    }
+}
+
+/// Takes out the items that are not allowed, each with its error code.
+pub(super) fn take_denied<T>(items: &mut Vec<T>, judge: impl Fn(&T) -> Allowed) -> Vec<(T, i16)> {
+    let mut codes = Vec::new();
+    let is_denied = |item: &mut T| judge(item).map_err(|it| codes.push(it.code())).is_err();
+    let denied: Vec<T> = items.extract_if(.., is_denied).collect();
+    denied.into_iter().zip(codes).collect()
+}
+
+/// An [`Amend`] for the body of a response.
+macro_rules! amend {
+    ($api:ident, |$body:ident| $change:expr) => {{
+        use crate::protocol::api::ApiResponse;
+        let amend = move |mut response: ApiResponse| {
+            if let ApiResponse::$api($body) = &mut response {
+                $change;
+            }
+            response
+        };
+        Box::new(amend) as crate::layers::authorize::ruling::Amend
+    }};
+}
+
+/// Responds with a default body that is then filled in.
+macro_rules! respond {
+    ($api:ident, |$body:ident| $fill:expr) => {
+        Ruling::Respond(response!($api, |$body| $fill))
+    };
+}
+
+/// Judges each item of a request. A denied one gets an entry in a list of the response.
+macro_rules! sift {
+    ($items:expr, |$item:ident| $judge:expr, $api:ident . $list:ident,
+     |$result:ident, $code:ident| $fill:expr) => {{
+        let denied = crate::layers::authorize::ruling::take_denied(&mut $items, |$item| $judge);
+        if denied.is_empty() {
+            Ruling::Pass
+        } else {
+            let amend = amend!($api, |body| for ($item, $code) in denied {
+                let $result = body.$list.push_mut(Default::default());
+                $fill;
+            });
+            if $items.is_empty() {
+                Ruling::Respond(amend(crate::protocol::api::ApiResponse::$api(
+                    Box::default(),
+                )))
+            } else {
+                Ruling::Amend(amend)
+            }
+        }
+    }};
+}
+
+/// Gives each of some partitions an entry with an error code.
+macro_rules! partitions {
+    ($list:expr, $field:ident = $indexes:expr, $code:expr) => {
+        for index in $indexes {
+            let result = $list.push_mut(Default::default());
+            (result.$field, result.error_code) = (index, $code);
+        }
+    };
+}
+
+/// Changing a group's offsets needs Read on their topics.
+macro_rules! offsets {
+    ($check:ident, $api:ident, $request:ident) => {{
+        use coordinator::machine::acl::{Operation, Resource};
+        sift!(
+            $request.topics,
+            |it| $check.need(Operation::Read, Resource::Topic, &it.name),
+            $api.topics,
+            |result, code| {
+                let indexes = it.partitions.iter().map(|it| it.partition_index);
+                partitions!(result.partitions, partition_index = indexes, code);
+                result.name = it.name;
+            }
+        )
+    }};
+}
+
+macro_rules! alter_configs {
+    ($check:ident, $api:ident, $request:ident) => {{
+        let operation = coordinator::machine::acl::Operation::AlterConfigs;
+        sift!(
+            $request.resources,
+            |it| ($check.need_on_configs(operation, it.resource_type, &it.resource_name))
+                .and_then(|()| $check.need_to_set(it.configs.iter().map(|it| &it.name))),
+            $api.responses,
+            |result, code| {
+                (result.resource_type, result.resource_name) = (it.resource_type, it.resource_name);
+                (result.error_code, result.error_message) = (code, None);
+            }
+        )
+    }};
+}
+
+/// An API that needs an operation on the cluster, and has an error code at its top.
+macro_rules! on_cluster {
+    ($check:ident, $operation:ident, $api:ident) => {
+        match $check.need_on_cluster(coordinator::machine::acl::Operation::$operation) {
+            Ok(()) => Ruling::Pass,
+            Err(error) => respond!($api, |body| body.error_code = error.code()),
+        }
+    };
+}

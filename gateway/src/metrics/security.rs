@@ -1,0 +1,64 @@
+//! Sign-ins and denials.
+
+use coordinator::machine::acl::Resource;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::registry::Registry;
+
+use super::Label;
+
+type Counters = Family<[Label; 1], Counter>;
+
+#[derive(Debug, Default)]
+pub(crate) struct SecurityMetrics {
+    successes: Counters,
+    failures: Counters,
+    denials: Counters,
+}
+
+fn label(resource: Resource) -> [Label; 1] {
+    let name = match resource {
+        Resource::Topic => "topic",
+        Resource::Group => "group",
+        Resource::TransactionalId => "transactional_id",
+        _ => "cluster",
+    };
+    [("resource", name)]
+}
+
+impl SecurityMetrics {
+    /// Every series starts at zero, so that `rate` sees its first event.
+    pub(crate) fn new(mechanisms: impl Iterator<Item = &'static str>) -> Self {
+        let metrics = Self::default();
+        for label in mechanisms.chain(["other"]).map(|it| [("mechanism", it)]) {
+            metrics.successes.get_or_create_owned(&label);
+            metrics.failures.get_or_create_owned(&label);
+        }
+        for resource in Resource::ALL {
+            metrics.denials.get_or_create_owned(&label(*resource));
+        }
+        metrics
+    }
+
+    pub(crate) fn authenticated(&self, mechanism: &'static str, is_success: bool) {
+        let counters = if is_success {
+            &self.successes
+        } else {
+            &self.failures
+        };
+        counters.get_or_create(&[("mechanism", mechanism)]).inc();
+    }
+
+    pub(crate) fn denied(&self, resource: Resource) {
+        self.denials.get_or_create(&label(resource)).inc();
+    }
+
+    pub(super) fn register(&self, r: &mut Registry) {
+        let help = "Completed TLS handshakes and SASL exchanges";
+        r.register("authentication_successes", help, self.successes.clone());
+        let help = "Failed TLS handshakes and SASL exchanges";
+        r.register("authentication_failures", help, self.failures.clone());
+        let help = "Operations that the ACLs denied";
+        r.register("authorization_denials", help, self.denials.clone());
+    }
+}

@@ -1,0 +1,123 @@
+//! What the principal of one request may do.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use coordinator::machine::acl::{Acls, CLUSTER, Client, Operation, Resource};
+
+use super::{LOG_LINES, Security};
+use crate::protocol::api::ConnectionContext;
+
+/// The rights of a request. The default allows everything.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Access(Option<Restricted>);
+
+#[derive(Debug, Clone)]
+struct Restricted {
+    security: Arc<Security>,
+    acls: Arc<Acls>,
+    allows_unlisted: bool,
+    /// `None` may do nothing.
+    principal: Option<Arc<str>>,
+    peer: Option<SocketAddr>,
+}
+
+impl Security {
+    pub(crate) fn access(self: &Arc<Self>, connection: &ConnectionContext) -> Access {
+        // Connection 0 is the broker itself, or one that has authorized what it forwards.
+        let Some(authorizer) = (self.config.authorizer.as_ref()).filter(|_| connection.id != 0)
+        else {
+            return Access(None);
+        };
+        let principal = self.principal(connection);
+        let is_super = (principal.as_deref()).is_some_and(|it| authorizer.super_users.contains(it));
+        Access((!is_super).then(|| Restricted {
+            security: Arc::clone(self),
+            acls: Arc::clone(&self.node.security().acls),
+            allows_unlisted: authorizer.allows_unlisted,
+            principal,
+            peer: connection.peer,
+        }))
+    }
+}
+
+impl Restricted {
+    fn client(&self) -> Option<Client<'_>> {
+        Some((self.principal.as_deref()?, self.peer.map(|it| it.ip())))
+    }
+
+    fn report(&self, operation: Operation, resource: Resource, name: &str) {
+        let security = &self.security;
+        security.metrics.denied(resource);
+        let (now, what) = (security.clock.monotonic(), "many requests were denied");
+        if (security.denials).within(now, LOG_LINES, (what, "authorization_denials")) {
+            tracing::warn!(
+                principal = self.principal.as_deref(),
+                peer = self.peer.map(tracing::field::display),
+                ?operation,
+                resource = format!("{resource:?}:{name:.300}"),
+                "access denied"
+            );
+        }
+    }
+}
+
+impl Access {
+    pub(crate) fn is_restricted(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Decides without a trace: for filters, and for the first of two alternatives.
+    pub(crate) fn has(&self, operation: Operation, resource: Resource, name: &str) -> bool {
+        let Some(it) = &self.0 else { return true };
+        let decide = |client| it.acls.decide(client, operation, (resource, name));
+        (it.client()).is_some_and(|client| decide(client).unwrap_or(it.allows_unlisted))
+    }
+
+    /// Decides, and logs and counts a denial.
+    pub(crate) fn may(&self, operation: Operation, resource: Resource, name: &str) -> bool {
+        let is_allowed = self.has(operation, resource, name);
+        if let (false, Some(it)) = (is_allowed, &self.0) {
+            it.report(operation, resource, name);
+        }
+        is_allowed
+    }
+
+    pub(crate) fn has_on_cluster(&self, operation: Operation) -> bool {
+        self.has(operation, Resource::Cluster, CLUSTER)
+    }
+
+    pub(crate) fn may_on_cluster(&self, operation: Operation) -> bool {
+        self.may(operation, Resource::Cluster, CLUSTER)
+    }
+
+    pub(crate) fn can_create(&self, topic: &str) -> bool {
+        self.has_on_cluster(Operation::Create)
+            || self.has(Operation::Create, Resource::Topic, topic)
+    }
+
+    pub(crate) fn may_create(&self, topic: &str) -> bool {
+        self.can_create(topic) || self.may(Operation::Create, Resource::Topic, topic)
+    }
+
+    /// Whether it may write markers and manage mirror topics.
+    pub(crate) fn may_administer(&self) -> bool {
+        self.has_on_cluster(Operation::ClusterAction) || self.may_on_cluster(Operation::Alter)
+    }
+
+    pub(crate) fn can_write_some_topic(&self) -> bool {
+        let Some(it) = &self.0 else { return true };
+        let (write, topic) = (Operation::Write, Resource::Topic);
+        // No topic has this name, so only wildcards and `allows_unlisted` apply to it.
+        self.has(write, topic, "\0")
+            || (it.client()).is_some_and(|client| it.acls.allow_some(client, write, topic))
+    }
+
+    /// Those of the operations in a bit field that are allowed.
+    pub(crate) fn operations(&self, bits: i32, resource: Resource, name: &str) -> i32 {
+        let is_hidden = resource == Resource::Cluster && !self.has_on_cluster(Operation::Describe);
+        let denied = Operation::ALL.iter();
+        let denied = denied.filter(|it| is_hidden || !self.has(**it, resource, name));
+        denied.fold(bits, |bits, it| bits & !(1 << it.code()))
+    }
+}

@@ -1,0 +1,108 @@
+//! Who is on a connection, and what they may do. The layers `authenticate` and `authorize` enforce
+//! it.
+
+mod access;
+mod session;
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use coordinator::service::cluster::ClusterNode;
+use parking_lot::{Mutex, RwLock};
+use store_adapter::runtime::Clock;
+
+pub(crate) use self::access::Access;
+pub(crate) use self::session::{Admission, Session};
+use crate::config::security::SecurityConfig;
+use crate::metrics::{LogLimit, SecurityMetrics};
+use crate::protocol::api::ConnectionContext;
+
+/// The principal of a client without an identity.
+pub(crate) const ANONYMOUS: &str = "User:ANONYMOUS";
+/// Log lines in ten seconds, for failed sign-ins and for denials each.
+const LOG_LINES: u64 = 100;
+
+/// The security state of a broker.
+#[derive(Debug)]
+pub(crate) struct Security {
+    pub(crate) config: SecurityConfig,
+    pub(crate) node: ClusterNode,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) metrics: SecurityMetrics,
+    /// By connection id; only of listeners with TLS or SASL.
+    sessions: RwLock<BTreeMap<u64, Arc<Mutex<Session>>>>,
+    anonymous: Arc<str>,
+    failures: LogLimit,
+    denials: LogLimit,
+}
+
+/// Ends a session when it is dropped.
+#[derive(Debug)]
+pub(crate) struct SessionGuard(Arc<Security>, u64);
+
+impl Drop for SessionGuard {
+    fn drop(&mut self) {
+        self.0.sessions.write().remove(&self.1);
+    }
+}
+
+impl Security {
+    pub(crate) fn new(config: SecurityConfig, node: ClusterNode, clock: Arc<dyn Clock>) -> Self {
+        let sasl = config.listeners.iter().filter_map(|it| it.sasl.as_ref());
+        let sasl = sasl.flat_map(|it| &it.mechanisms).map(|it| it.name);
+        let tls = config.listeners.iter().filter(|it| it.tls.is_some());
+        Self {
+            metrics: SecurityMetrics::new(sasl.chain(tls.map(|_| "SSL"))),
+            config,
+            node,
+            clock,
+            sessions: RwLock::default(),
+            anonymous: ANONYMOUS.into(),
+            failures: LogLimit::default(),
+            denials: LogLimit::default(),
+        }
+    }
+
+    /// Begins the session of a connection. Without a principal, SASL has to supply one.
+    pub(crate) fn begin(self: &Arc<Self>, id: u64, principal: Option<Arc<str>>) -> SessionGuard {
+        let session = Arc::new(Mutex::new(Session::new(principal)));
+        self.sessions.write().insert(id, session);
+        SessionGuard(Arc::clone(self), id)
+    }
+
+    pub(crate) fn session(&self, id: u64) -> Option<Arc<Mutex<Session>>> {
+        self.sessions.read().get(&id).cloned()
+    }
+
+    /// `None` until the client has authenticated.
+    pub(crate) fn principal(&self, connection: &ConnectionContext) -> Option<Arc<str>> {
+        if self.config.listeners.get(connection.listener)?.is_secured() {
+            self.session(connection.id)?.lock().principal().cloned()
+        } else {
+            Some(Arc::clone(&self.anonymous))
+        }
+    }
+
+    /// Counts and logs a failed sign-in. `user` is the name that was claimed, if any.
+    pub(crate) fn failed(
+        &self,
+        peer: Option<SocketAddr>,
+        (mechanism, user): (&'static str, &str),
+        reason: &str,
+    ) {
+        self.metrics.authenticated(mechanism, false);
+        let (now, what) = (self.clock.monotonic(), "many sign-ins failed");
+        if (self.failures).within(now, LOG_LINES, (what, "authentication_failures")) {
+            let principal = (!user.is_empty()).then(|| format!("User:{user:.200}"));
+            let peer = peer.map(tracing::field::display);
+            tracing::warn!(principal, peer, mechanism, reason, "authentication failed");
+        }
+    }
+
+    /// Why the ACLs, credentials or certificates in use may be out of date.
+    pub(crate) fn problem(&self) -> Option<String> {
+        let files = self.node.security().problem.clone();
+        files.or_else(|| self.config.all_tls().find_map(|tls| tls.problem()))
+    }
+}

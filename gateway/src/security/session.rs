@@ -1,0 +1,161 @@
+//! The SASL state of a connection, as a pure state machine.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use kafka_protocol::messages::ApiKey;
+
+use crate::config::security::Mechanism;
+use crate::protocol::sasl::{Exchange, Step, Users};
+
+/// The least time between two re-authentications.
+const REAUTHENTICATION_PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(crate) struct Session {
+    principal: Option<Arc<str>>,
+    mechanism: Option<Mechanism>,
+    /// On the monotonic clock, as is the next.
+    expires: Option<Duration>,
+    renewable_from: Duration,
+    phase: Phase,
+}
+
+#[derive(Debug, Default)]
+enum Phase {
+    #[default]
+    Idle,
+    Exchanging(Mechanism, Exchange),
+    Failed,
+}
+
+/// What becomes of a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Admission {
+    Pass,
+    /// It belongs to the exchange.
+    Sasl,
+    /// Why the connection is closed.
+    Close(&'static str),
+}
+
+impl Session {
+    pub(super) fn new(principal: Option<Arc<str>>) -> Self {
+        Self {
+            principal,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn principal(&self) -> Option<&Arc<str>> {
+        self.principal.as_ref()
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        matches!(self.phase, Phase::Failed)
+    }
+
+    pub(crate) fn admit(&self, key: i16, version: i16, now: Duration) -> Admission {
+        let is = |api: ApiKey| key == api as i16;
+        let is_renewable = self.expires.is_some() && version > 0 && now >= self.renewable_from;
+        match (&self.phase, &self.principal) {
+            (Phase::Exchanging(..), _) if is(ApiKey::SaslAuthenticate) => Admission::Sasl,
+            (Phase::Exchanging(..), _) => Admission::Close("the SASL exchange was interrupted"),
+            (Phase::Failed, _) => Admission::Close("a request followed a failed sign-in"),
+            (_, None) if is(ApiKey::SaslHandshake) => Admission::Sasl,
+            (_, None) if is(ApiKey::ApiVersions) => Admission::Pass,
+            (_, None) => Admission::Close("the client did not use SASL; check security.protocol"),
+            _ if is(ApiKey::SaslHandshake) && is_renewable => Admission::Sasl,
+            _ if self.expires.is_some_and(|end| now >= end) => {
+                Admission::Close("the session expired (connections.max.reauth.ms)")
+            }
+            _ => Admission::Pass,
+        }
+    }
+
+    /// Begins an exchange with the mechanism that was asked for; `None` if it is not offered.
+    pub(crate) fn begin(&mut self, mechanism: Option<Mechanism>) {
+        self.phase = mechanism.map_or(Phase::Failed, |it| {
+            Phase::Exchanging(it, Exchange::new(it.scram))
+        });
+    }
+
+    /// Takes a token; `None` outside an exchange. Re-authentication must change neither the
+    /// principal nor the mechanism.
+    pub(crate) fn step(
+        &mut self,
+        (token, nonce): (&[u8], &str),
+        users: Users<'_>,
+        now: Duration,
+    ) -> Option<(Mechanism, Step)> {
+        let Phase::Exchanging(mechanism, exchange) = &mut self.phase else {
+            return None;
+        };
+        let (mechanism, mut step) = (*mechanism, exchange.step(token, users, nonce));
+        if let Step::Done(user, _) = &step {
+            let principal: Arc<str> = format!("User:{user}").into();
+            match self.principal.as_ref().zip(self.mechanism) {
+                Some(old) if old != (&principal, mechanism) => step = Step::Failed(user.clone()),
+                old => {
+                    self.renewable_from = old.map_or(now, |_| now + REAUTHENTICATION_PAUSE);
+                    self.expires = mechanism.lifetime.map(|it| now.saturating_add(it));
+                    (self.principal, self.mechanism) = (Some(principal), Some(mechanism));
+                    self.phase = Phase::Idle;
+                }
+            }
+        }
+        if matches!(step, Step::Failed(_)) {
+            self.phase = Phase::Failed;
+        }
+        Some((mechanism, step))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PLAIN: Mechanism = Mechanism {
+        name: "PLAIN",
+        scram: None,
+        lifetime: Some(Duration::from_secs(10)),
+    };
+
+    fn sign_in(session: &mut Session, user: &str, second: u64) {
+        let passwords = ["a", "b"].map(|it| (it.to_owned(), "pw".to_owned()));
+        let (token, users) = (format!("\0{user}\0pw"), (&passwords.into(), &[].into()));
+        session.begin(Some(PLAIN));
+        session.step((token.as_bytes(), ""), users, Duration::from_secs(second));
+    }
+
+    /// The keys that are passed on, and those that go to the exchange.
+    fn admitted(session: &Session, second: u64) -> [Vec<i16>; 2] {
+        let admit = |key| session.admit(key, 1, Duration::from_secs(second));
+        [Admission::Pass, Admission::Sasl]
+            .map(|wanted| (0..100).filter(|key| admit(*key) == wanted).collect())
+    }
+
+    #[test]
+    fn a_stranger_reaches_only_api_versions_and_sasl() {
+        let mut session = Session::new(None);
+        assert_eq!(admitted(&session, 0), [vec![18], vec![17]]);
+        session.begin(Some(PLAIN));
+        assert_eq!(admitted(&session, 0), [vec![], vec![36]]);
+        sign_in(&mut session, "c", 0);
+        assert_eq!(admitted(&session, 0), [[0; 0]; 2]);
+        assert_eq!(session.principal(), None);
+    }
+
+    #[test]
+    fn a_session_expires_unless_its_own_user_renews_it() {
+        let mut session = Session::new(None);
+        sign_in(&mut session, "a", 0);
+        assert_eq!(admitted(&session, 9)[0].len(), 99);
+        assert_eq!(admitted(&session, 10), [vec![], vec![17]]);
+        sign_in(&mut session, "a", 20);
+        assert_eq!(admitted(&session, 20)[0].len(), 100, "too soon to renew");
+        assert_eq!(admitted(&session, 29)[0].len(), 99);
+        sign_in(&mut session, "b", 29);
+        assert_eq!(admitted(&session, 29), [[0; 0]; 2]);
+    }
+}

@@ -1,0 +1,185 @@
+//! Requests that are allowed in part, lists, and the ACL APIs themselves.
+
+use std::time::Duration;
+
+use blackbox::raw::{RawClient, group, ops, txn};
+
+use super::{
+    CREATE, DESCRIBE, GROUP, READ, TOPIC, TXN, WRITE, acl_count, allow, codes, every_acl, n, start,
+};
+use crate::kit::plain;
+
+/// Commits offset 1, once the coordinator is there.
+pub(super) async fn commit(admin: &mut RawClient, group: &str, topic: &str) {
+    let mut pace = tokio::time::interval(Duration::from_millis(100));
+    for _ in 0..600 {
+        let find = request!(FindCoordinatorRequest: key = n(group));
+        admin.call(&find, 0).await.unwrap();
+        let commit = group::commit_request(group, ("", -1), topic, &[(0, 1)]);
+        if codes(&admin.call(&commit, 7).await.unwrap()).is_empty() {
+            return;
+        }
+        pace.tick().await;
+    }
+    panic!("no coordinator for {group}");
+}
+
+#[tokio::test]
+async fn what_is_denied_is_left_out_and_the_rest_is_served() {
+    let (target, secured) = start(&["ann"], &[]);
+    target.with_topic("hidden", 1).await;
+    let mut admin = target.with_topic("open", 1).await;
+    let rights = [
+        (TOPIC, "open", WRITE),
+        (GROUP, "open", READ),
+        (TXN, "open", WRITE),
+    ];
+    allow(&mut admin, &rights.map(|it| ("ann", it))).await;
+    for name in ["open", "hidden"] {
+        commit(&mut admin, name, "open").await;
+        commit(&mut admin, name, "hidden").await;
+        txn::await_coordinator(&mut admin, name).await.unwrap();
+        txn::begin_all(&mut admin, &[name.to_owned()], 60_000)
+            .await
+            .unwrap();
+    }
+    let mut ann = secured.connect("ann").await;
+    let mut both = request!(ProduceRequest: acks = -1, timeout_ms = 9000,
+        topic_data[name = n("hidden"), partition_data[records = Some(plain(1))]],
+        topic_data[name = n("open"), partition_data[records = Some(plain(1))]]);
+    for topic in ann.call(&both, 9).await.unwrap().responses {
+        assert_eq!(codes(&topic) == [29], topic.name.as_str() == "hidden");
+    }
+    for (topic, end) in [("open", 1), ("hidden", 0)] {
+        let ends = ops::list_offsets(&mut admin, topic, 1, ops::LATEST).await;
+        assert_eq!(ends.unwrap(), [end]);
+    }
+    let topics =
+        request!(MetadataRequest: topics = None, include_topic_authorized_operations = true);
+    let topics = ann.call(&topics, 12).await.unwrap();
+    assert_eq!(
+        topics.topics[0].topic_authorized_operations,
+        1 << WRITE | 1 << DESCRIBE
+    );
+    let (pages, groups) = (
+        request!(DescribeTopicPartitionsRequest: cursor = None),
+        request!(ListGroupsRequest: states_filter = vec![]),
+    );
+    let (ids, offsets) = (
+        request!(ListTransactionsRequest: state_filters = vec![]),
+        request!(OffsetFetchRequest: groups[group_id = n("open"), topics = None]),
+    );
+    let old_offsets = request!(OffsetFetchRequest: group_id = n("open"), topics = None);
+    for listed in [
+        format!("{topics:?}"),
+        format!("{:?}", ann.call(&pages, 0).await),
+        format!("{:?}", ann.call(&groups, 4).await),
+        format!("{:?}", ann.call(&ids, 0).await),
+        format!("{:?}", ann.call(&offsets, 9).await),
+        format!("{:?}", ann.call(&old_offsets, 7).await),
+    ] {
+        assert!(
+            listed.contains("open") && !listed.contains("hidden"),
+            "{listed}"
+        );
+    }
+    let add = request!(AddPartitionsToTxnRequest: v3_and_below_transactional_id = n("open"),
+        v3_and_below_topics[name = n("open"), partitions = vec![0]],
+        v3_and_below_topics[name = n("hidden"), partitions = vec![0]]);
+    assert_eq!(codes(&ann.call(&add, 3).await.unwrap()), [29, 55]);
+    both.acks = 0;
+    ann.send(&both, 9).await.unwrap();
+    assert_eq!(ann.receive_frame().await.unwrap(), None);
+}
+
+#[tokio::test]
+async fn creating_needs_create_and_shows_no_configs_without_a_right_to_them() {
+    let (target, secured) = start(&["ann"], &[]);
+    let mut admin = target.connect().await;
+    allow(
+        &mut admin,
+        &[
+            ("ann", (TOPIC, "seen", DESCRIBE)),
+            ("ann", (TOPIC, "new", CREATE)),
+        ],
+    )
+    .await;
+    let mut ann = secured.connect("ann").await;
+    for name in ["seen", "unseen"] {
+        let ask = request!(MetadataRequest: topics?[name = Some(n(name))]);
+        assert_eq!(codes(&ann.call(&ask, 12).await.unwrap()), [29]);
+        assert_eq!(codes(&ops::metadata(&mut admin, name).await.unwrap()), [3]);
+    }
+    let create = request!(CreateTopicsRequest: timeout_ms = 9000,
+        topics[name = n("new"), num_partitions = 1, replication_factor = 1]);
+    let created = &ann.call(&create, 7).await.unwrap().topics[0];
+    assert_eq!(
+        (created.error_code, created.topic_config_error_code),
+        (0, 29)
+    );
+    assert_eq!(created.configs.iter().flatten().count(), 0);
+}
+
+#[tokio::test]
+async fn filters_find_what_kafka_finds() {
+    let (target, _secured) = start(&["ann"], &[]);
+    let mut admin = target.connect().await;
+    let prefixed = request!(CreateAclsRequest: creations[resource_type = 2, resource_name = n("fo"),
+        resource_pattern_type = 4, principal = n("User:b"), host = n("*"), operation = 3,
+        permission_type = 2]);
+    assert_eq!(codes(&admin.call(&prefixed, 3).await.unwrap()), [0; 0]);
+    blackbox::wallclock::pause(Duration::from_millis(if crate::kit::on_kafka() {
+        1000
+    } else {
+        0
+    }));
+    let names = ["foo", "fo", "*", "bar"];
+    allow(&mut admin, &names.map(|name| ("a", (TOPIC, name, READ)))).await;
+    for (name, pattern, count) in [("foo", 2, 3), ("fo", 1, 2), ("fo", 4, 1), ("foo", 3, 1)] {
+        let filter = every_acl().with_resource_name_filter(Some(n(name)));
+        let found = admin
+            .call(&filter.with_pattern_type_filter(pattern), 3)
+            .await;
+        assert_eq!(found.unwrap().resources.len(), count, "{name} {pattern}");
+    }
+    let mut invalid = prefixed;
+    invalid.creations[0].principal = n("nobody");
+    assert_eq!(codes(&admin.call(&invalid, 3).await.unwrap()), [42]);
+    assert_eq!(acl_count(&mut admin).await, 5);
+    let delete = request!(DeleteAclsRequest: filters[resource_type_filter = 2,
+        resource_name_filter = Some(n("foo")), pattern_type_filter = 2, host_filter = None,
+        principal_filter = Some(n("User:a")), operation = 1, permission_type = 1]);
+    let deleted = admin.call(&delete, 3).await.unwrap().filter_results;
+    assert_eq!(deleted[0].matching_acls.len(), 2);
+}
+
+#[tokio::test]
+async fn bad_credentials_are_rejected() {
+    let (target, _secured) = start(&["ann"], &[]);
+    let mut admin = target.connect().await;
+    let set = |name, mechanism, iterations| {
+        request!(AlterUserScramCredentialsRequest: upsertions[name = n(name), mechanism = mechanism,
+            iterations = iterations, salt = "salt".into(), salted_password = vec![1; 32].into()])
+    };
+    let mut twice = set("u", 1, 4096);
+    twice.upsertions.push(twice.upsertions[0].clone());
+    for (request, code) in [
+        (set("u", 1, 4095), 93),
+        (set("u", 1, 16385), 93),
+        (set("", 1, 4096), 93),
+        (set("u", 3, 4096), 33),
+        (twice, 92),
+        (
+            request!(AlterUserScramCredentialsRequest: deletions[name = n("u"), mechanism = 1]),
+            91,
+        ),
+    ] {
+        assert_eq!(
+            codes(&admin.call(&request, 0).await.unwrap()),
+            [code],
+            "{request:?}"
+        );
+    }
+    let all = request!(DescribeUserScramCredentialsRequest: users = None);
+    assert_eq!(admin.call(&all, 0).await.unwrap().results, []);
+}

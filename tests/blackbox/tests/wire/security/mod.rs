@@ -1,0 +1,116 @@
+//! SASL and ACLs. What needs certificates or real clients is in `clients/security`.
+
+/// Sets fields: `name = value`, `list[fields of one item]` and `optional_list?[...]`.
+macro_rules! fill {
+    ($it:expr;) => {};
+    ($it:expr; $field:ident = $value:expr $(, $($rest:tt)*)?) => {
+        $it.$field = $value;
+        fill!($it; $($($rest)*)?);
+    };
+    ($it:expr; $field:ident [$($inner:tt)*] $(, $($rest:tt)*)?) => {
+        $it.$field.push(Default::default());
+        fill!($it.$field.last_mut().unwrap(); $($inner)*);
+        fill!($it; $($($rest)*)?);
+    };
+    ($it:expr; $field:ident ?[$($inner:tt)*] $(, $($rest:tt)*)?) => {
+        $it.$field.get_or_insert_default().push(Default::default());
+        fill!($it.$field.as_mut().unwrap().last_mut().unwrap(); $($inner)*);
+        fill!($it; $($($rest)*)?);
+    };
+}
+
+macro_rules! request {
+    ($name:ident: $($fields:tt)*) => {{
+        let mut request = kafka_protocol::messages::$name::default();
+        fill!(request; $($fields)*);
+        request
+    }};
+}
+
+mod acls;
+mod sasl;
+mod state;
+mod table;
+
+use std::time::Duration;
+
+use blackbox::raw::RawClient;
+use blackbox::secured::Secured;
+use blackbox::wallclock::poll_until;
+use kafka_protocol::messages::{CreateAclsRequest, DescribeAclsRequest};
+use kafka_protocol::protocol::StrBytes;
+
+use crate::kit::{Target, text};
+
+/// A resource type, a name and an operation, by Kafka's codes.
+type Right = (i8, &'static str, i8);
+
+const TOPIC: i8 = 2;
+const GROUP: i8 = 3;
+const TXN: i8 = 5;
+const READ: i8 = 3;
+const WRITE: i8 = 4;
+const CREATE: i8 = 5;
+const DELETE: i8 = 6;
+const ALTER: i8 = 7;
+const DESCRIBE: i8 = 8;
+
+fn n<T: From<StrBytes>>(name: &str) -> T {
+    text(name).into()
+}
+
+fn start(users: &[impl AsRef<str>], settings: &[(&str, &str)]) -> (Target, Secured) {
+    let secured = Secured::new(&["SASL_PLAINTEXT"], users);
+    let secured = settings
+        .iter()
+        .fold(secured, |all, (key, value)| all.with(key, value));
+    let target = Target::start(&secured.pairs());
+    // Kafka opens its listeners one after the other.
+    let is_open = || std::net::TcpStream::connect(secured.address("SASL_PLAINTEXT")).is_ok();
+    assert!(poll_until(
+        Duration::from_mins(1),
+        Duration::from_millis(50),
+        is_open
+    ));
+    (target, secured)
+}
+
+fn every_acl() -> DescribeAclsRequest {
+    request!(DescribeAclsRequest: resource_type_filter = 1, resource_name_filter = None,
+        pattern_type_filter = 1, principal_filter = None, host_filter = None, operation = 1,
+        permission_type = 1)
+}
+
+async fn acl_count(admin: &mut RawClient) -> usize {
+    let found = admin.call(&every_acl(), 3).await.unwrap().resources;
+    found.iter().map(|it| it.acls.len()).sum()
+}
+
+/// Adds new ACLs, and waits until they are in effect: Kafka responds earlier.
+async fn allow(admin: &mut RawClient, grants: &[(&str, Right)]) {
+    let (mut request, before) = (CreateAclsRequest::default(), acl_count(admin).await);
+    for (user, (resource, name, operation)) in grants {
+        fill!(request; creations[resource_type = *resource, resource_name = n(name),
+            resource_pattern_type = 3, principal = n(&format!("User:{user}")), host = n("*"),
+            operation = *operation, permission_type = 3]);
+    }
+    let results = admin.call(&request, 3).await.unwrap().results;
+    assert!(results.iter().all(|it| it.error_code == 0), "{results:?}");
+    let mut pace = tokio::time::interval(Duration::from_millis(50));
+    for _ in 0..600 {
+        if acl_count(admin).await == before + grants.len() {
+            return;
+        }
+        pace.tick().await;
+    }
+    panic!("the ACLs did not appear");
+}
+
+/// The distinct error codes anywhere in a response, without 0.
+fn codes(response: &impl std::fmt::Debug) -> Vec<i16> {
+    let text = format!("{response:?}");
+    let after = text.split("error_code: ").skip(1);
+    let codes = after.map(|it| it.split([',', ' ']).next().unwrap().parse().unwrap());
+    let codes: std::collections::BTreeSet<i16> = codes.filter(|code| *code != 0).collect();
+    codes.into_iter().collect()
+}

@@ -1,0 +1,119 @@
+//! The exchange, and what a connection can do before and after it.
+
+use std::time::Duration;
+
+use blackbox::raw::{RawClient, ops};
+use blackbox::secured::{PASSWORD, Secured, plain};
+use blackbox::wallclock::pause;
+use kafka_protocol::messages::MetadataRequest;
+
+use super::{n, start};
+use crate::kit::{on_kafka, skipped_on_kafka};
+
+async fn stranger(secured: &Secured) -> RawClient {
+    let client = RawClient::connect(secured.address("SASL_PLAINTEXT")).await;
+    client.unwrap().with_patience(Duration::from_mins(1))
+}
+
+async fn is_closed(mut client: RawClient) -> bool {
+    match client.receive_frame().await {
+        Ok(frame) => frame.is_none(),
+        Err(error) => format!("{error:#}").contains("reset"),
+    }
+}
+
+#[tokio::test]
+async fn a_stranger_gets_nothing() {
+    let (target, secured) = start(&["ann"], &[]);
+    let mut client = stranger(&secured).await;
+    assert!(!ops::api_versions(&mut client).await.unwrap().is_empty());
+    client.send(&MetadataRequest::default(), 1).await.unwrap();
+    assert!(is_closed(client).await);
+
+    let mut client = stranger(&secured).await;
+    client.send_bytes(&600_000_u32.to_be_bytes()).await.unwrap();
+    assert!(is_closed(client).await);
+
+    let mut client = stranger(&secured).await;
+    let unknown = request!(SaslHandshakeRequest: mechanism = n("GSSAPI"));
+    let response = client.call(&unknown, 1).await.unwrap();
+    assert_eq!(
+        (response.error_code, response.mechanisms),
+        (33, vec![n("PLAIN")])
+    );
+    assert!(is_closed(client).await);
+
+    let mut responses = Vec::new();
+    for (user, password) in [("ann", "wr0ng"), ("bob", PASSWORD)] {
+        let (mut client, (handshake, token)) = (stranger(&secured).await, plain(user, password));
+        client.call(&handshake, 1).await.unwrap();
+        responses.push(client.call(&token, 2).await.unwrap());
+        assert!(is_closed(client).await);
+    }
+    assert_eq!(
+        (responses[0].error_code, &responses[0]),
+        (58, &responses[1])
+    );
+    if !on_kafka() {
+        let log = target.gateway(|it, _| it.log().unwrap());
+        let is_logged = |line: &str| line.contains("User:bob") && line.contains("127.0.0.1:");
+        assert!(
+            log.lines().any(is_logged) && !log.contains("wr0ng"),
+            "{log}"
+        );
+        let failures =
+            target.gateway(|it, _| it.counter("fencepost_authentication_failures_total"));
+        assert_eq!(failures.unwrap(), 5);
+    }
+}
+
+#[tokio::test]
+async fn tokens_follow_handshake_v0_without_a_header() {
+    let (_target, secured) = start(&["ann"], &[]);
+    for password in [PASSWORD, "wrong"] {
+        let (mut client, (handshake, token)) = (stranger(&secured).await, plain("ann", password));
+        assert_eq!(client.call(&handshake, 0).await.unwrap().error_code, 0);
+        client.send_frame(&token.auth_bytes).await.unwrap();
+        if password == PASSWORD {
+            assert_eq!(client.receive_frame().await.unwrap().unwrap(), "");
+            assert_eq!(
+                ops::metadata(&mut client, "t").await.unwrap().brokers.len(),
+                1
+            );
+        } else {
+            assert!(is_closed(client).await);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_session_ends_unless_its_user_renews_it() {
+    let (_target, secured) = start(&["ann", "bob"], &[("connections.max.reauth.ms", "2000")]);
+    let mut idle = secured.connect("ann").await;
+    let (mut renewed, mut changed) = (secured.connect("ann").await, secured.connect("ann").await);
+    pause(Duration::from_millis(2100));
+    idle.send(&MetadataRequest::default(), 1).await.unwrap();
+    assert!(is_closed(idle).await);
+    for (client, user, code) in [(&mut changed, "bob", 58), (&mut renewed, "ann", 0)] {
+        let (handshake, token) = plain(user, PASSWORD);
+        assert_eq!(client.call(&handshake, 1).await.unwrap().error_code, 0);
+        let response = client.call(&token, 2).await.unwrap();
+        assert_eq!(response.error_code, code);
+        assert!(code != 0 || response.session_lifetime_ms == 2000);
+    }
+    assert!(renewed.call(&MetadataRequest::default(), 1).await.is_ok());
+    assert!(changed.call(&MetadataRequest::default(), 1).await.is_err());
+}
+
+#[tokio::test]
+async fn a_stalled_stranger_is_closed_while_others_are_served() {
+    if skipped_on_kafka() {
+        return;
+    }
+    let (_target, secured) = start(&["ann"], &[]);
+    let mut stalled = stranger(&secured).await;
+    stalled.send_bytes(&[0, 0, 0, 100, 0]).await.unwrap();
+    let mut ann = secured.connect("ann").await;
+    assert!(is_closed(stalled).await);
+    assert!(ann.call(&MetadataRequest::default(), 1).await.is_ok());
+}
