@@ -107,6 +107,8 @@ impl Broker {
     /// With an ACL for the load, and `others` that are for other users and topics.
     fn start(subject: Subject, dir: &std::path::Path, others: u32) -> Result<Self> {
         let secured = Secured::new(&["SASL_SSL"], &["load"]).with_keys(dir);
+        // The records have no timestamp.
+        let secured = secured.with("log.retention.ms", "-1");
         let running = Running::with(subject, dir, &secured.pairs())?;
         let acl = |name: String, user: String, pattern| {
             let acl = AclCreation::default()
@@ -155,7 +157,7 @@ impl Broker {
             Client::new(self.running.address())?,
         );
         admin.create_topic(&topic, CONNECTIONS)?;
-        let outcome = work(self, &topic)?;
+        let outcome = work(self, &topic).context(self.running.subject.label())?;
         admin.delete_topic(&topic)?;
         // Until its files are gone.
         pause(Duration::from_secs(1));
@@ -272,7 +274,7 @@ pub(super) fn measure(args: &Args) -> Result<String> {
         start(Subject::Fencepost, 10_000)?,
     );
     let mut kafka = start(Subject::Kafka, 0)?;
-    warm_up(true, |_| {
+    warm_up(!args.quick, |_| {
         kafka.throughput()?;
         Ok(kafka.throughput()?.iter().sum())
     })?;
