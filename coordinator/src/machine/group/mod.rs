@@ -1,10 +1,11 @@
-//! Groups: membership by the classic protocol, and why a request of a group is refused.
-//!
-//! A group has a type (KIP-848): today only classic groups exist.
+//! Groups: membership by the classic protocol or the consumer protocol (KIP-848), and offsets.
 
 pub mod classic;
+pub mod consumer;
 pub mod error;
 pub mod offsets;
+mod subscription;
+mod timers;
 
 pub use error::GroupError;
 
@@ -13,6 +14,8 @@ pub use error::GroupError;
 pub enum GroupType {
     /// The leader among the members assigns.
     Classic,
+    /// The coordinator assigns.
+    Consumer,
 }
 
 impl GroupType {
@@ -20,6 +23,7 @@ impl GroupType {
     pub fn name(self) -> &'static str {
         match self {
             Self::Classic => "classic",
+            Self::Consumer => "consumer",
         }
     }
 }

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use super::{CellState, GroupCell, Groups, Reply};
 use crate::machine::group::GroupError;
 use crate::machine::group::classic::JoinReply;
+use crate::machine::group::consumer::ConsumerGroup;
 use crate::machine::group::offsets::BYTES_MAX;
 
 /// What the members of all groups may take in memory, bytes; who would add to more is answered as
@@ -69,8 +70,12 @@ impl Groups {
     /// Whether the members of all groups may take so many bytes more. Those that are decided on
     /// side by side may go beyond it together.
     pub(super) fn has_room(&self, grows: usize) -> bool {
+        grows <= self.room()
+    }
+
+    pub(super) fn room(&self) -> usize {
         let taken = self.shared.members_bytes.load(Ordering::Relaxed);
-        grows == 0 || taken.saturating_add(grows) <= self.shared.config.members_bytes_max
+        self.shared.config.members_bytes_max.saturating_sub(taken)
     }
 
     /// Whether the offsets of all groups may grow by so much. Those that are decided on side by
@@ -107,7 +112,11 @@ impl Groups {
                 all.fetch_sub(before - now, Ordering::Relaxed);
             }
         };
-        let (members, offsets) = (state.classic.bytes(), state.offsets.book.bytes());
+        let consumers = state.consumer.as_ref().map_or(0, ConsumerGroup::bytes);
+        let (members, offsets) = (
+            state.classic.bytes() + consumers,
+            state.offsets.book.bytes(),
+        );
         count(
             &self.shared.members_bytes,
             &mut state.counted_bytes,

@@ -11,9 +11,11 @@ use tokio::sync::oneshot;
 
 use super::offset_state::OffsetState;
 use super::offsets::membership;
-use crate::machine::group::Now;
 use crate::machine::group::classic::{Answer, ClassicGroup, ClassicState, Effects, Fact, Token};
-use crate::machine::group::classic::{JoinReply, SyncReply, Synced};
+use crate::machine::group::classic::{JoinReply, Joined, SyncReply, Synced};
+use crate::machine::group::consumer::{ConsumerGroup, Roster};
+use crate::machine::group::offsets::{Change, PrepareError};
+use crate::machine::group::{GroupError, Now};
 use crate::machine::txn::Traces;
 
 /// How long a group waits for members that its file does not list. They send a heartbeat every
@@ -30,8 +32,10 @@ pub struct GroupCell {
 /// What the lock of a cell guards.
 #[derive(Debug)]
 pub struct CellState {
-    /// Membership.
+    /// Membership. It is empty in a consumer group.
     pub classic: ClassicGroup,
+    /// Membership of a consumer group.
+    pub(super) consumer: Option<ConsumerGroup>,
     /// Offsets.
     pub offsets: OffsetState,
     /// Requests that wait: at most one JoinGroup and one SyncGroup a member.
@@ -64,6 +68,7 @@ impl GroupCell {
             id,
             state: Mutex::new(CellState {
                 classic: ClassicGroup::new(now),
+                consumer: None,
                 offsets,
                 parked: BTreeMap::new(),
                 queued: None,
@@ -104,7 +109,33 @@ impl CellState {
 
     /// Whether there are no members and no offsets. Decided transactions may be remembered.
     pub(super) fn is_vacant(&self) -> bool {
-        self.classic.can_forget() && self.parked.is_empty() && self.offsets.is_blank()
+        let has_no_members = self.classic.can_forget() && !self.has_consumers();
+        has_no_members && self.parked.is_empty() && self.offsets.is_blank()
+    }
+
+    /// Whether it is a consumer group with members.
+    pub(super) fn has_consumers(&self) -> bool {
+        (self.consumer.as_ref()).is_some_and(|it| it.empty_since().is_none())
+    }
+
+    pub(super) fn is_subscribed_to(&self, topic: &str) -> bool {
+        match &self.consumer {
+            Some(consumer) => consumer.is_subscribed_to(topic),
+            None => self.classic.is_subscribed_to(topic),
+        }
+    }
+
+    /// The durable state, if it is a consumer group.
+    pub(super) fn shown_roster(&self) -> Option<&Arc<Roster>> {
+        self.consumer.as_ref()?;
+        self.offsets.book.durable().roster.as_ref()
+    }
+
+    /// Forgets the members. Requests that wait get `error`.
+    pub(super) fn end_members(&mut self, group: &str, error: GroupError, now: Now) {
+        let effects = self.classic.die(error, now);
+        self.run(group, effects);
+        (self.consumer, self.awaited_until) = (None, None);
     }
 
     /// Whether requests should hear that there is no such group: it has no members, no offsets,
@@ -151,6 +182,9 @@ impl CellState {
 
     /// Prepares that the file has the group's members as they are now.
     pub(super) fn store_members(&mut self) {
+        if self.consumer.is_some() {
+            return self.store_roster().map(drop).unwrap_or_default();
+        }
         let (members, book) = (membership(self), &mut self.offsets.book);
         if self.classic.state() == ClassicState::Stable {
             book.begin(&members);
@@ -159,6 +193,22 @@ impl CellState {
         if let Some(generation) = self.classic.completed() {
             book.note_generation(generation, &members);
         }
+    }
+
+    /// The same for a consumer group. Returns the change that a response must wait for.
+    pub(super) fn store_roster(&mut self) -> Result<Change, PrepareError> {
+        let Some(consumer) = &self.consumer else {
+            return self.offsets.book.unchanged();
+        };
+        let members = membership(self);
+        self.offsets.book.note_roster(consumer.roster(), &members)
+    }
+
+    /// Where the response to a JoinGroup in a consumer group comes, once its epoch is durable.
+    pub(super) fn wait_for_epoch(&mut self, joined: Joined) -> oneshot::Receiver<JoinReply> {
+        let (reply, wait) = oneshot::channel();
+        self.offsets.answer_join(reply, joined);
+        wait
     }
 
     /// Where the answer to a SyncGroup comes that is decided already.

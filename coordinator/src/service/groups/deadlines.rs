@@ -10,6 +10,7 @@ use store_adapter::runtime::Env;
 use tokio::sync::Notify;
 
 use super::{CellState, GroupCell, Groups, Shared};
+use crate::machine::group::consumer::ConsumerGroup;
 
 /// Calls groups at their deadlines until the service is dropped.
 pub(super) async fn run(env: Env, shared: Weak<Shared>, wake: Arc<Notify>) {
@@ -34,7 +35,11 @@ impl Groups {
     /// Queues the group for its next deadline. A later one than is queued is left for the moment
     /// at which the task looks: a heartbeat costs no change of the queue.
     pub(super) fn keep_deadline(&self, cell: &GroupCell, state: &mut CellState) {
-        let Some(next) = state.classic.next_deadline() else {
+        let consumer = state
+            .consumer
+            .as_ref()
+            .and_then(ConsumerGroup::next_deadline);
+        let Some(next) = consumer.or(state.classic.next_deadline()) else {
             return;
         };
         if state.queued.is_some_and(|queued| queued <= next) {
@@ -73,7 +78,11 @@ impl Groups {
                 continue;
             }
             state.queued = None;
-            let effects = state.classic.on_deadline(&self.shared.config.classic, now);
+            let effects =
+                match self.on_consumers(&group, &mut state, now, ConsumerGroup::on_deadline) {
+                    Some(((), effects)) => effects,
+                    None => state.classic.on_deadline(&self.shared.config.classic, now),
+                };
             self.carry_out(&cell, &mut state, effects);
         }
     }

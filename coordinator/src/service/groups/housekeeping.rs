@@ -143,11 +143,12 @@ fn expire(state: &mut CellState, now_ms: i64, period_ms: i64) {
     let known = state.classic.knows_subscriptions();
     let topics = state.offsets.book.ahead().committed().keys();
     let subscribed: BTreeSet<Arc<str>> = topics
-        .filter(|topic| state.classic.is_subscribed_to(topic))
+        .filter(|topic| state.is_subscribed_to(topic))
         .cloned()
         .collect();
     let members = membership(state);
     let group = match (state.shown_state(), members.protocol_type) {
+        _ if state.has_consumers() => Retention::Stable(Some(&subscribed)),
         (ClassicState::Empty, Some(_)) => match members.empty_since_ms {
             Some(since) => Retention::EmptySince(since),
             None => Retention::Changing,

@@ -42,10 +42,16 @@ impl Groups {
                 continue;
             }
             state.keep_time(now);
+            let (group_type, shown) = match state.shown_roster() {
+                Some(roster) => (GroupType::Consumer, roster.state()),
+                // Its first write is under way.
+                None if state.consumer.is_some() => continue,
+                None => (GroupType::Classic, state.shown_state().name()),
+            };
             listed.push(ListedGroup {
                 group: Arc::clone(cell.id()),
-                group_type: GroupType::Classic,
-                state: state.shown_state().name(),
+                group_type,
+                state: shown,
                 protocol_type: membership(&state).protocol_type.unwrap_or_default(),
             });
         }

@@ -15,12 +15,11 @@ impl Groups {
     pub fn join(&self, group: &str, join: Join) -> Reply<JoinReply> {
         let config = &self.shared.config.classic;
         let member_id = Arc::clone(&join.member_id);
-        let refuse = |error| {
-            Reply::Now(Err(JoinRefused {
-                error,
-                member_id: Arc::clone(&member_id),
-            }))
+        let refusal = |error| JoinRefused {
+            error,
+            member_id: Arc::clone(&member_id),
         };
+        let refuse = |error| Reply::Now(Err(refusal(error)));
         if group.is_empty() {
             return refuse(GroupError::InvalidGroupId);
         }
@@ -36,13 +35,28 @@ impl Groups {
             if let Err(error) = state.offsets.check() {
                 return (refuse(error), Effects::default());
             }
+            let mut unique = || self.shared.env.uuid().to_string();
+            if !state.has_consumers() && member_id.is_empty() {
+                // An empty group takes the type of its first member.
+                state.consumer = None;
+            }
+            let joined = self.on_consumers(group, state, now, |it, turn| match it.empty_since() {
+                Some(_) => Err(refusal(GroupError::UnknownMemberId)),
+                None => it.classic_join(&join, unique, turn),
+            });
+            match joined {
+                Some((Ok(it), effects)) => {
+                    return (Reply::Later(state.wait_for_epoch(it)), effects);
+                }
+                Some((refused, effects)) => return (Reply::Now(refused), effects),
+                None => {}
+            }
             if !self.has_room(state.classic.join_growth(&join)) {
                 return (
                     refuse(GroupError::CoordinatorNotAvailable),
                     Effects::default(),
                 );
             }
-            let mut unique = || self.shared.env.uuid().to_string();
             let (staged, effects) = state.classic.join(config, join, &mut unique, now);
             let reply = match staged {
                 Staged::Now(reply) => Reply::Now(reply),
@@ -70,7 +84,11 @@ impl Groups {
                     let refused = Err(GroupError::CoordinatorNotAvailable);
                     return (Reply::Now(refused), Effects::default());
                 }
-                let (staged, effects) = state.classic.sync(config, sync, now);
+                let synced = self.on_consumers(group, state, now, |it, turn| {
+                    Staged::Now(it.classic_sync(&sync, turn))
+                });
+                let (staged, effects) =
+                    synced.unwrap_or_else(|| state.classic.sync(config, sync, now));
                 // Before the effects, which are the answers of those who wait.
                 if state.classic.state() == ClassicState::Stable {
                     state.store_members();
@@ -99,9 +117,14 @@ impl Groups {
     ) -> Result<(), GroupError> {
         self.admit_named(group)?;
         let decided = self.decide(group, false, |state, now| {
-            let read = state.offsets.check_read();
-            let reply = read.and_then(|()| state.classic.heartbeat(caller, generation, now));
-            (reply, Effects::default())
+            let beat = self.on_consumers(group, state, now, |it, turn| {
+                it.classic_heartbeat(caller, generation, turn)
+            });
+            beat.unwrap_or_else(|| {
+                let read = state.offsets.check_read();
+                let reply = read.and_then(|()| state.classic.heartbeat(caller, generation, now));
+                (reply, Effects::default())
+            })
         })?;
         decided.unwrap_or(Err(GroupError::UnknownMemberId))
     }
@@ -115,16 +138,23 @@ impl Groups {
         self.admit_named(group)?;
         let config = &self.shared.config.classic;
         let decided = self.decide(group, false, |state, now| {
-            match state.offsets.check_read() {
+            let left = self.on_consumers(group, state, now, |it, turn| {
+                Ok(leaving
+                    .iter()
+                    .map(|one| it.classic_leave(one, turn))
+                    .collect())
+            });
+            left.unwrap_or_else(|| match state.offsets.check_read() {
                 Ok(()) => state.classic.leave(config, leaving, now),
                 Err(error) => (Err(error), Effects::default()),
-            }
+            })
         })?;
         decided.unwrap_or_else(|| Ok(vec![Err(GroupError::UnknownMemberId); leaving.len()]))
     }
 
     /// The write that records that a group is empty, while it is in flight. LeaveGroup waits for
-    /// it, so that a restart does not bring back a last member that has left.
+    /// it, so that a restart does not bring back a last member that has left. In a consumer group
+    /// that goes for every member.
     pub fn emptied(&self, group: &str) -> Option<Pending> {
         let cell = self.cell(group)?;
         let mut state = cell.lock();
@@ -134,7 +164,7 @@ impl Groups {
         state.offsets.pending(Ok(change)).ok()
     }
 
-    /// What a group looks like; `None` if there is none.
+    /// What a classic group looks like; `None` if there is none.
     ///
     /// # Errors
     /// [`GroupError::CoordinatorLoading`] while nothing is known of it, and as [`Groups::admit`].
@@ -145,7 +175,7 @@ impl Groups {
         };
         let mut state = cell.lock();
         state.offsets.check_read()?;
-        if state.is_missing() {
+        if state.is_missing() || state.consumer.is_some() {
             return Ok(None);
         }
         state.keep_time(self.now());

@@ -5,6 +5,7 @@
 
 mod budget;
 pub mod cell;
+mod consumers;
 mod deadlines;
 mod files;
 mod housekeeping;
@@ -33,6 +34,7 @@ use tokio::sync::{Notify, oneshot};
 use self::budget::Expected;
 pub use self::budget::{MEMBERS_BYTES_MAX, OFFSETS_BYTES_MAX, PENDING_ALL_MAX};
 pub use self::cell::{CellState, GroupCell};
+pub use self::consumers::GROUP_CONFIGS_PREFIX;
 pub use self::files::{FoundGroup, GroupFileError, GroupFiles};
 pub use self::inspect::ListedGroup;
 pub use self::offset_service::Offsets;
@@ -44,6 +46,7 @@ pub use self::writers::OffsetCounters;
 use self::writers::WriteQueue;
 
 use crate::machine::group::classic::{ClassicConfig, ClassicGroup, Effects};
+use crate::machine::group::consumer::ConsumerConfig;
 use crate::machine::group::{GroupError, Now};
 
 /// Groups in memory; a new one beyond them is answered as not available.
@@ -95,6 +98,7 @@ pub struct Groups {
 struct Shared {
     env: Env,
     config: GroupConfig,
+    consumers: ConsumerConfig,
     routing: Arc<dyn GroupRouting>,
     cells: RwLock<BTreeMap<Arc<str>, Arc<GroupCell>>>,
     /// Groups by the time at which they want to be called. One entry a group, or none.
@@ -122,10 +126,21 @@ impl Drop for Shared {
 impl Groups {
     /// Starts the service with no groups.
     pub fn start(env: &Env, config: GroupConfig, routing: Arc<dyn GroupRouting>) -> Self {
+        Self::start_with(env, config, ConsumerConfig::default(), routing)
+    }
+
+    /// The same, with settings for consumer groups.
+    pub fn start_with(
+        env: &Env,
+        config: GroupConfig,
+        consumers: ConsumerConfig,
+        routing: Arc<dyn GroupRouting>,
+    ) -> Self {
         let wake = Arc::new(Notify::new());
         let shared = Arc::new(Shared {
             env: env.clone(),
             config,
+            consumers,
             routing,
             cells: RwLock::default(),
             deadlines: Mutex::default(),
@@ -272,7 +287,7 @@ impl Groups {
         if let Some(cell) = self.cell(group) {
             let mut state = cell.lock();
             if state.is_vacant() {
-                state.classic = ClassicGroup::new(self.now());
+                (state.classic, state.consumer) = (ClassicGroup::new(self.now()), None);
             }
         }
         false
@@ -333,8 +348,7 @@ impl Groups {
         }
         may(&state)?;
         state.forgotten = true;
-        let effects = state.classic.die(told, self.now());
-        state.run(group, effects);
+        state.end_members(group, told, self.now());
         self.count_bytes(&cell, &mut state);
         cells.remove(group);
         if let Some(queued) = state.queued.take() {
@@ -350,8 +364,7 @@ impl Groups {
         let now = self.now();
         for cell in self.cells() {
             let mut state = cell.lock();
-            let effects = state.classic.die(GroupError::NotCoordinator, now);
-            state.run(cell.id(), effects);
+            state.end_members(cell.id(), GroupError::NotCoordinator, now);
             self.count_bytes(&cell, &mut state);
         }
     }

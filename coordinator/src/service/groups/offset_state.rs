@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 
 use super::loader::AGAIN;
 use crate::machine::group::GroupError;
-use crate::machine::group::classic::{SyncReply, Synced};
+use crate::machine::group::classic::{JoinRefused, JoinReply, Joined, SyncReply, Synced};
 use crate::machine::group::offsets::{Change, Image, OffsetBook, PrepareError};
 use crate::volume::format::{GroupOffsetsFile, Kept};
 
@@ -45,6 +45,8 @@ enum Waiting {
     Change(oneshot::Sender<Result<(), GroupError>>),
     /// A SyncGroup that was decided behind it.
     Sync(oneshot::Sender<SyncReply>, Synced),
+    /// A JoinGroup in a consumer group.
+    Join(oneshot::Sender<JoinReply>, Joined),
 }
 
 impl Waiting {
@@ -52,6 +54,11 @@ impl Waiting {
         match self {
             Self::Change(waits) => waits.send(outcome).is_ok(),
             Self::Sync(waits, synced) => waits.send(outcome.map(|()| synced)).is_ok(),
+            Self::Join(waits, joined) => {
+                let member_id = joined.member_id.0.clone();
+                let outcome = outcome.map_err(|error| JoinRefused { error, member_id });
+                waits.send(outcome.map(|()| joined)).is_ok()
+            }
         }
     }
 }
@@ -164,7 +171,14 @@ impl OffsetState {
     /// accepted of the generations before, which its member may read next, and that there is a
     /// group.
     pub(super) fn answer_sync(&mut self, waits: oneshot::Sender<SyncReply>, synced: Synced) {
-        let waiting = Waiting::Sync(waits, synced);
+        self.answer(Waiting::Sync(waits, synced));
+    }
+
+    pub(super) fn answer_join(&mut self, waits: oneshot::Sender<JoinReply>, joined: Joined) {
+        self.answer(Waiting::Join(waits, joined));
+    }
+
+    fn answer(&mut self, waiting: Waiting) {
         let now = |change| self.book.is_concluded(change) || planted(Fault::SyncBeforeDurable);
         let heard = match self.book.unchanged() {
             Ok(change) if now(change) => waiting.tell(Ok(())),
@@ -175,7 +189,7 @@ impl OffsetState {
             Err(_) => waiting.tell(Err(GroupError::CoordinatorNotAvailable)),
         };
         if !heard {
-            tracing::trace!("SyncGroup response dropped; the caller is gone");
+            tracing::trace!("response dropped; the caller is gone");
         }
     }
 

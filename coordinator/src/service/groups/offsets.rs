@@ -10,6 +10,7 @@ use uuid::Uuid;
 
 use super::{CellState, Offsets, Pending};
 use crate::machine::group::classic::{Caller, ClassicState, Effects};
+use crate::machine::group::consumer::ConsumerError;
 use crate::machine::group::offsets::{
     CommitFacts, Decided, Fetched, Membership, NewOffset, NewTxn, StageError, TxnEnd,
 };
@@ -109,20 +110,39 @@ impl Offsets {
     /// can't be read; [`GroupError::OffsetsTooLarge`]; [`GroupError::CoordinatorNotAvailable`]
     /// where the offsets of all groups take too much.
     pub fn commit(&self, group: &str, commit: OffsetCommit<'_>) -> Result<Pending, GroupError> {
+        self.commit_by_epoch(group, commit, true)
+            .map_err(ConsumerError::classic)
+    }
+
+    /// The same with the reasons of consumer groups. `has_epoch` says whether the request is of a
+    /// version that carries a member epoch.
+    ///
+    /// # Errors
+    /// As [`Offsets::commit`].
+    pub fn commit_by_epoch(
+        &self,
+        group: &str,
+        commit: OffsetCommit<'_>,
+        has_epoch: bool,
+    ) -> Result<Pending, ConsumerError> {
         let simple = commit.generation < 0;
         let missing = commit.missing;
         let groups = &self.shared.groups;
         let committed = self.on_cell(group, simple, |state, now| {
             state.offsets.check_read()?;
             if !simple && state.is_missing() {
-                return Err(missing);
+                return Err(missing.into());
             }
             if simple && state.is_awaiting() {
-                return Err(GroupError::UnknownMemberId);
+                return Err(GroupError::UnknownMemberId.into());
             }
-            state
-                .classic
-                .check_commit(commit.caller, commit.generation)?;
+            let member = (commit.caller.member_id, commit.generation);
+            match &state.consumer {
+                Some(consumer) => consumer.check_commit(member, has_epoch, &commit.offsets)?,
+                None => state
+                    .classic
+                    .check_commit(commit.caller, commit.generation)?,
+            }
             state.offsets.check()?;
             state.classic.touch(commit.caller.member_id, now);
             if commit.offsets.is_empty() {
@@ -136,9 +156,9 @@ impl Offsets {
                 membership: membership(state),
             };
             let prepared = state.offsets.book.commit(commit.offsets, &facts);
-            state.offsets.pending(prepared)
+            Ok(state.offsets.pending(prepared)?)
         })?;
-        committed.unwrap_or(Err(missing))
+        committed.unwrap_or(Err(missing.into()))
     }
 
     /// OffsetFetch of the partitions that are `asked` for, or of all that have an offset.
@@ -186,7 +206,7 @@ impl Offsets {
             let mut keys = Vec::new();
             let outcomes = topics.iter().map(|asked| {
                 // What members subscribe to that have not come back is not known.
-                if awaiting || state.classic.is_subscribed_to(&asked.topic) {
+                if awaiting || state.is_subscribed_to(&asked.topic) {
                     return Err(GroupError::SubscribedToTopic);
                 }
                 let partitions = asked.partitions.iter();
@@ -216,7 +236,7 @@ impl Offsets {
             if state.is_missing() {
                 return Err(GroupError::GroupIdNotFound);
             }
-            if state.is_awaiting() {
+            if state.is_awaiting() || state.has_consumers() {
                 return Err(GroupError::NonEmptyGroup);
             }
             if state.offsets.is_blank() {
@@ -258,7 +278,10 @@ impl Offsets {
             if simple && names_member && state.is_awaiting() {
                 return Err(GroupError::UnknownMemberId);
             }
-            state.classic.check_txn_commit(caller, generation)?;
+            match &state.consumer {
+                Some(consumer) => consumer.check_txn_commit(caller, generation, &offsets)?,
+                None => state.classic.check_txn_commit(caller, generation)?,
+            }
             state.offsets.check()?;
             // The name may have got to another topic since the request came: offsets that were
             // committed for that one must not go.
@@ -331,6 +354,12 @@ impl Offsets {
 
 /// What is to be remembered of a group's members.
 pub(super) fn membership(state: &CellState) -> Membership {
+    if let Some(consumer) = &state.consumer {
+        return Membership {
+            protocol_type: Some("consumer".into()),
+            empty_since_ms: consumer.empty_since(),
+        };
+    }
     if let Some(protocol_type) = state.classic.protocol_type() {
         return Membership {
             protocol_type: Some(Arc::clone(protocol_type)),

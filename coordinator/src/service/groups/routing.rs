@@ -1,10 +1,11 @@
 //! Who coordinates a group, by the assignment.
 
 use std::fmt::Debug;
+use std::sync::Arc;
 
 use store_adapter::ids::BrokerId;
 
-use crate::service::cluster::ClusterNode;
+use crate::service::cluster::{ClusterNode, ClusterView};
 
 /// Where a group is coordinated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,11 +31,19 @@ pub trait GroupRouting: Send + Sync + Debug + 'static {
     fn is_current(&self) -> bool {
         true
     }
+    /// The topics and configs that consumer groups work with.
+    fn cluster(&self) -> Option<Arc<ClusterView>> {
+        None
+    }
 }
 
 impl GroupRouting for ClusterNode {
     fn is_current(&self) -> bool {
         Self::is_current(self)
+    }
+
+    fn cluster(&self) -> Option<Arc<ClusterView>> {
+        Some(self.view())
     }
 
     fn route(&self, group: &str) -> Route {

@@ -202,7 +202,7 @@ impl Writer {
                 let first = state.offsets.book.is_unread();
                 state.offsets.read(file, now.wall_ms);
                 if first {
-                    state.restore_members(now);
+                    self.groups.restore(cell.id(), &mut state, now);
                     self.groups.keep_deadline(cell, &mut state);
                 }
                 state.plan_removal();

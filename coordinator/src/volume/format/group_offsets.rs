@@ -10,7 +10,7 @@ use store_adapter::fault::{Fault, planted};
 use store_adapter::ids::{ProducerEpoch, ProducerId};
 use uuid::Uuid;
 
-use super::{Extra, Format, FormatError, generation};
+use super::{Extra, Format, FormatError, generation, roster};
 use crate::machine::group::offsets::{
     Applied, BYTES_MAX, Committed, OffsetTable, StagedOffset, StagedTxn, TableParts, TxnNumber,
 };
@@ -70,7 +70,7 @@ pub struct GroupOffsetsFile {
     /// Since when the group has no members, ms since the Unix epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub empty_since_ms: Option<i64>,
-    /// The field `generation`, and unknown ones.
+    /// The fields `generation` and `consumerGroup`, and unknown ones.
     #[serde(flatten)]
     pub extra: Extra,
 }
@@ -263,6 +263,9 @@ impl GroupOffsetsFile {
             file.extra
                 .insert(generation::FIELD.to_owned(), generation::to_value(stored));
         }
+        if let Some(stored) = &table.roster {
+            (file.extra).insert(roster::FIELD.to_owned(), roster::to_value(stored));
+        }
         file
     }
 
@@ -318,6 +321,9 @@ impl GroupOffsetsFile {
             .as_ref()
             .and_then(generation::from_value)
             .map(Arc::new);
+        // A release that does not know the field also keeps it in a tombstone.
+        let stored = kept.extra.remove(roster::FIELD).filter(|_| !self.deleted);
+        table.roster = stored.as_ref().and_then(roster::from_value).map(Arc::new);
         (table, kept)
     }
 }

@@ -13,6 +13,7 @@ mod group_offsets;
 mod id_block;
 mod manifest;
 mod marker_queue;
+mod roster;
 mod security;
 mod sharing;
 mod slot_text;

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::TimerKey;
 use super::member::Member;
 use super::protocol::reason_told;
-use super::timers::TimerKey;
 use super::{
     Answer, Caller, ClassicConfig, ClassicGroup, ClassicState, Effects, Fact, Join, JoinRefused,
     JoinReply, Joined, JoinedMember, MemberId, NEW_MEMBER_JOIN_TIMEOUT_MS, Protocol, Staged, Turn,

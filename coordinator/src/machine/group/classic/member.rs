@@ -25,7 +25,7 @@ pub(super) struct Member {
     pub(super) replaced: Option<MemberId>,
     assignment: Bytes,
     parked_join: Option<Token>,
-    protocols: Vec<Protocol>,
+    pub(super) protocols: Vec<Protocol>,
     /// Grows with every member that joins: leaders are chosen by seniority.
     order: u64,
 }

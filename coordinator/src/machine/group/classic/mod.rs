@@ -26,8 +26,6 @@ mod query;
 mod rebalance;
 mod requests;
 mod stored;
-mod subscription;
-mod timers;
 
 #[cfg(test)]
 mod matrix_tests;
@@ -51,7 +49,7 @@ use self::member::Members;
 use self::pending::Pending;
 pub use self::pending::{PENDING_BYTES_MAX, PENDING_MAX};
 pub(crate) use self::stored::{Generation, StoredMember};
-use self::timers::{TimerKey, Timers};
+use super::timers::Timers;
 use super::{GroupError, Now};
 
 /// How long a member that joins for the first time may wait for its first generation: it does
@@ -101,6 +99,17 @@ impl ClassicState {
     }
 }
 
+/// What a deadline is for.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum TimerKey {
+    /// The join phase ends.
+    Join,
+    /// Members that have not synced are removed.
+    Sync,
+    /// The member, or pending member, is removed.
+    Session(MemberId),
+}
+
 /// What ends a join phase.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum JoinPhase {
@@ -135,7 +144,7 @@ pub struct ClassicGroup {
     subscribed: Option<BTreeSet<String>>,
     /// The last generation that became Stable or Empty.
     completed: Option<Arc<Generation>>,
-    timers: Timers,
+    timers: Timers<TimerKey>,
     next_token: u64,
 }
 
@@ -182,7 +191,7 @@ impl ClassicGroup {
             had_members: false,
             subscribed: None,
             completed: None,
-            timers: Timers::default(),
+            timers: Timers::new(),
             next_token: 0,
         }
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{Caller, ClassicGroup, ClassicState, MemberId};
-use crate::machine::group::{GroupError, Now};
+use crate::machine::group::{GroupError, Now, subscription};
 
 /// A group as DescribeGroups shows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,7 +41,7 @@ pub struct DescribedMember {
 impl DescribedMember {
     /// The partitions of a consumer by topic. Empty if its assignment is in another format.
     pub fn partitions(&self) -> BTreeMap<String, Vec<i32>> {
-        super::subscription::partitions(&self.assignment).unwrap_or_default()
+        subscription::partitions(&self.assignment).unwrap_or_default()
     }
 }
 

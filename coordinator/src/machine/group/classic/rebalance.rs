@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::TimerKey;
 use super::member::Member;
-use super::timers::TimerKey;
 use super::{
     Answer, ClassicConfig, ClassicGroup, ClassicState, Effects, Fact, JoinPhase, JoinRefused,
-    MemberId, SyncReply, Turn, subscription,
+    MemberId, SyncReply, Turn,
 };
-use crate::machine::group::{GroupError, Now};
+use crate::machine::group::{GroupError, Now, subscription};
 
 impl ClassicGroup {
     /// Does everything whose time has come.

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::TimerKey;
 use super::protocol::reason_told;
-use super::timers::TimerKey;
 use super::{
     Answer, Caller, ClassicConfig, ClassicGroup, ClassicState, Effects, Fact, Leaving, MemberId,
     Staged, Sync, SyncReply, Synced, Turn,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::member::Member;
-use super::{ClassicGroup, ClassicState, Join, MemberId, Protocol};
+use super::{ClassicConfig, ClassicGroup, ClassicState, Effects, Join, MemberId, Protocol, Turn};
 use crate::machine::group::Now;
 
 /// The most bytes that members may take in the group's file. A larger group is stored without
@@ -53,9 +53,25 @@ impl ClassicGroup {
         self.completed.as_ref()
     }
 
-    /// Takes the current generation as the completed one. The group is Stable or Empty.
-    pub(super) fn complete(&mut self) {
-        let members = self.members.iter().map(|member| StoredMember {
+    /// Each member with all its protocols, for a group that changes its type.
+    pub(crate) fn members(&self) -> impl Iterator<Item = (StoredMember, &[Protocol])> {
+        let members = self.members.iter();
+        members.map(|member| (self.stored(member), &*member.protocols))
+    }
+
+    /// Continues what a consumer group leaves, with a rebalance. That generation is not one to
+    /// store, because some partitions have no owner in it.
+    pub(crate) fn resume(from: Generation, config: &ClassicConfig, now: Now) -> (Self, Effects) {
+        let (mut group, mut turn) = (Self::new(now), Turn::new(config, now));
+        group.restore(&Arc::new(from), &"consumer".into(), None, now);
+        group.completed = None;
+        let reason = "only members with the classic protocol are left";
+        group.rebalance_or_complete(reason.to_owned(), &mut turn);
+        (group, turn.effects)
+    }
+
+    fn stored(&self, member: &Member) -> StoredMember {
+        StoredMember {
             id: member.id.0.clone(),
             instance_id: member.instance_id.clone(),
             replaced_id: member.replaced.clone().map(|id| id.0),
@@ -65,7 +81,12 @@ impl ClassicGroup {
             rebalance_timeout_ms: member.rebalance_timeout_ms,
             metadata: member.metadata(self.protocol_name.as_deref()),
             assignment: member.assignment().clone(),
-        });
+        }
+    }
+
+    /// Takes the current generation as the completed one. The group is Stable or Empty.
+    pub(super) fn complete(&mut self) {
+        let members = self.members.iter().map(|member| self.stored(member));
         let mut members: Vec<_> = members.collect();
         if members.iter().map(StoredMember::bytes).sum::<usize>() > STORED_BYTES_MAX {
             members = Vec::new();

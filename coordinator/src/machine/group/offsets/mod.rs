@@ -24,9 +24,11 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use crate::machine::group::classic::Generation;
+use crate::machine::group::consumer::Roster;
 
 pub use retention::{Membership, Retention};
 pub use size::BYTES_MAX;
+pub(crate) use size::text as json_len;
 pub use table::{Applied, Committed, NewOffset, OffsetTable, StagedOffset, StagedTxn, TableParts};
 pub use txn::{Decided, NewTxn, StageError, TxnEnd, TxnNumber};
 
@@ -373,10 +375,31 @@ impl OffsetBook {
         }
         let noted = self.change_by(members.bytes(), |table| {
             members.note_in(table);
-            table.generation = Some(generation.clone());
+            (table.generation, table.roster) = (Some(generation.clone()), None);
         });
         // While the book is unsettled no SyncGroup succeeds, and the next one comes here again.
         noted.map(drop).unwrap_or_default();
+    }
+
+    /// Prepares that the file has this state of a consumer group. Returns the change that a
+    /// response must wait for. An empty group does not bring a deleted one back.
+    pub(crate) fn note_roster(
+        &mut self,
+        roster: &Arc<Roster>,
+        members: &Membership,
+    ) -> Result<Change, PrepareError> {
+        let has = |it: &OffsetTable| it.roster.as_ref().is_some_and(|it| Arc::ptr_eq(it, roster));
+        if self.is_settled() && has(&self.durable) {
+            return Ok(self.concluded);
+        }
+        if has(&self.ahead) || (roster.members.is_empty() && self.ahead.is_nothing()) {
+            return self.unchanged();
+        }
+        self.change_by(members.bytes(), |table| {
+            table.deleted = false;
+            members.note_in(table);
+            (table.generation, table.roster) = (None, Some(roster.clone()));
+        })
     }
 
     /// What a partition has. `standing` says whether the topic of a name and id is still there.

@@ -19,7 +19,7 @@ pub(super) const EMPTY: usize = 512;
 pub(super) const APPLIED: usize = 80;
 
 /// Bytes of a JSON string without its quotes, as it is written.
-fn text(text: &str) -> usize {
+pub(crate) fn text(text: &str) -> usize {
     let one = |c: char| match c {
         '"' | '\\' => 2,
         c if (c as u32) < 0x20 => 6,

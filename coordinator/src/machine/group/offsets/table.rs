@@ -9,6 +9,7 @@ use uuid::Uuid;
 use super::size;
 use super::txn::TxnNumber;
 use crate::machine::group::classic::Generation;
+use crate::machine::group::consumer::Roster;
 
 /// A committed offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -112,6 +113,8 @@ pub struct OffsetTable {
     pub(super) empty_since_ms: Option<i64>,
     /// The last completed generation. It has a size limit of its own, and is not in `bytes`.
     pub(crate) generation: Option<Arc<Generation>>,
+    /// The state of a consumer group, instead of `generation`. It is not in `bytes` either.
+    pub(crate) roster: Option<Arc<Roster>>,
     /// The group was deleted: there is nothing else.
     pub(super) deleted: bool,
     /// Upper bound of the file's length, bytes.
@@ -156,6 +159,7 @@ impl From<TableParts> for OffsetTable {
             protocol_type: parts.protocol_type,
             empty_since_ms: parts.empty_since_ms,
             generation: None,
+            roster: None,
             deleted: parts.deleted,
             bytes: 0,
         };

@@ -130,11 +130,16 @@ impl Files {
         path: &VolumePath,
         value: &T,
     ) -> Result<(), OwnedError> {
-        let bytes = format::encode(value).map_err(|error| OwnedError::Damaged {
+        let invalid = |why| OwnedError::Damaged {
             path: path.to_string(),
-            why: error.to_string(),
-        })?;
-        claim.replace(path, with_sum(&bytes)).await
+            why,
+        };
+        let bytes = with_sum(&format::encode(value).map_err(|error| invalid(error.to_string()))?);
+        if bytes.len() as u64 > T::LEN_MAX {
+            // It could not be read again.
+            return Err(invalid(format!("it would exceed {} bytes", T::LEN_MAX)));
+        }
+        claim.replace(path, bytes).await
     }
 
     /// The names in `dir`, believed also for what is not there: the listing follows an own create.

@@ -2,30 +2,30 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::MemberId;
-
-/// What a deadline is for.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum TimerKey {
-    /// The join phase ends.
-    Join,
-    /// Members that have not synced are removed.
-    Sync,
-    /// The member, or pending member, is removed.
-    Session(MemberId),
+#[derive(Debug, Clone)]
+pub(super) struct Timers<K> {
+    by_key: BTreeMap<K, u64>,
+    queue: BTreeSet<(u64, K)>,
 }
 
-/// One entry a member and two more, at most.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Timers {
-    by_key: BTreeMap<TimerKey, u64>,
-    queue: BTreeSet<(u64, TimerKey)>,
-}
+impl<K: Ord + Clone> Timers<K> {
+    pub(super) fn new() -> Self {
+        Self {
+            by_key: BTreeMap::new(),
+            queue: BTreeSet::new(),
+        }
+    }
 
-impl Timers {
+    /// Sets `key` unless it is set already.
+    pub(super) fn start(&mut self, key: K, now_ms: u64, after_ms: u32) {
+        if !self.by_key.contains_key(&key) {
+            self.set(key, now_ms, after_ms);
+        }
+    }
+
     /// Sets `key` to fire `after_ms` from `now_ms`, at least one millisecond: a timer that is set
     /// again while it fires must not fire for ever.
-    pub(super) fn set(&mut self, key: TimerKey, now_ms: u64, after_ms: u32) {
+    pub(super) fn set(&mut self, key: K, now_ms: u64, after_ms: u32) {
         let at = now_ms.saturating_add(u64::from(after_ms.max(1)));
         if let Some(old) = self.by_key.insert(key.clone(), at) {
             self.queue.remove(&(old, key.clone()));
@@ -33,7 +33,7 @@ impl Timers {
         self.queue.insert((at, key));
     }
 
-    pub(super) fn cancel(&mut self, key: TimerKey) {
+    pub(super) fn cancel(&mut self, key: K) {
         if let Some(old) = self.by_key.remove(&key) {
             self.queue.remove(&(old, key));
         }
@@ -50,7 +50,7 @@ impl Timers {
     }
 
     /// Takes the earliest key whose time has come.
-    pub(super) fn pop_due(&mut self, now_ms: u64) -> Option<TimerKey> {
+    pub(super) fn pop_due(&mut self, now_ms: u64) -> Option<K> {
         if self.next()? > now_ms {
             return None;
         }

@@ -1,0 +1,217 @@
+//! The `uniform` and `range` assignors. They know members by their place in a list.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap};
+
+use uuid::Uuid;
+
+use super::{Partition, Partitions};
+
+/// `uniform` stops after this many passes over the topics. Equal subscriptions need one.
+const PASSES_MAX: usize = 10;
+
+/// How targets are computed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Assignor {
+    /// Balances first, then moves as few partitions as it can.
+    Uniform,
+    /// Splits each topic into ranges, so that topics of equal size are co-partitioned.
+    Range,
+}
+
+impl Assignor {
+    pub(super) const ALL: [Self; 2] = [Self::Uniform, Self::Range];
+
+    /// Kafka's name.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Uniform => "uniform",
+            Self::Range => "range",
+        }
+    }
+
+    /// The assignor with this name.
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|it| it.name() == name)
+    }
+}
+
+/// A topic id and its partition count.
+type Topic = (Uuid, u32);
+
+/// The members of a group and what they want.
+#[derive(Debug, Default)]
+pub(super) struct Input<'a> {
+    /// The present target of each member.
+    before: Vec<&'a Partitions>,
+    /// The members of each subscription.
+    members: Vec<Vec<usize>>,
+    /// The subscriptions of each topic.
+    topics: BTreeMap<Topic, Vec<usize>>,
+}
+
+/// Topics with the same subscribers. Their partitions are interchangeable.
+struct Pool<'a> {
+    /// Its members, by subscription.
+    members: Vec<&'a [usize]>,
+    topics: Vec<Topic>,
+    /// What each member has of it. The last of a list is the first to move.
+    shares: BTreeMap<usize, Vec<Partition>>,
+}
+
+impl<'a> Input<'a> {
+    /// Adds a subscription, and returns its place.
+    pub(super) fn subscription(&mut self, topics: impl Iterator<Item = Topic>) -> usize {
+        let place = self.members.len();
+        self.members.push(Vec::new());
+        for topic in topics {
+            let subscriptions = self.topics.entry(topic).or_default();
+            if subscriptions.last() != Some(&place) {
+                subscriptions.push(place);
+            }
+        }
+        place
+    }
+
+    pub(super) fn member(&mut self, subscription: usize, target: &'a Partitions) {
+        self.members[subscription].push(self.before.len());
+        self.before.push(target);
+    }
+
+    /// The new target of each member.
+    pub(super) fn assign(&self, assignor: Assignor) -> Vec<Partitions> {
+        let mut topics: BTreeMap<&[usize], Vec<Topic>> = BTreeMap::new();
+        for (topic, subscriptions) in &self.topics {
+            topics.entry(subscriptions).or_default().push(*topic);
+        }
+        let pools = topics.into_iter().map(|(subscriptions, topics)| Pool {
+            members: subscriptions.iter().map(|it| &*self.members[*it]).collect(),
+            topics,
+            shares: BTreeMap::new(),
+        });
+        let mut pools: Vec<_> = pools.collect();
+        match assignor {
+            Assignor::Uniform => uniform(&mut pools, &self.before),
+            Assignor::Range => pools.iter_mut().for_each(Pool::split),
+        }
+        let mut targets = vec![Vec::new(); self.before.len()];
+        for (member, share) in pools.into_iter().flat_map(|it| it.shares) {
+            targets[member].extend(share);
+        }
+        targets.into_iter().map(Partitions::from_iter).collect()
+    }
+}
+
+fn uniform(pools: &mut [Pool<'_>], before: &[&Partitions]) {
+    let owners = before.iter().enumerate();
+    let owners = owners.flat_map(|(member, target)| target.iter().map(move |it| (*it, member)));
+    let owners: BTreeMap<Partition, usize> = owners.collect();
+    let mut loads = vec![0; before.len()];
+    // Those with the fewest subscribers have the least choice.
+    pools.sort_by_cached_key(|it| it.members.iter().map(|it| it.len()).sum::<usize>());
+    let free: Vec<_> = pools
+        .iter_mut()
+        .map(|it| it.keep(&owners, &mut loads))
+        .collect();
+    for (pool, free) in pools.iter_mut().zip(free).filter(|it| !it.1.is_empty()) {
+        let mut takers = pool.takers(&loads);
+        for partition in free {
+            pool.give(partition, &mut takers, &mut loads);
+        }
+    }
+    for _ in 0..PASSES_MAX {
+        let moves: usize = pools.iter_mut().map(|it| it.balance(&mut loads)).sum();
+        if moves == 0 {
+            break;
+        }
+    }
+}
+
+/// Members with their loads, the least loaded first.
+type Takers = BinaryHeap<Reverse<(usize, usize)>>;
+
+impl Pool<'_> {
+    fn subscribers(&self) -> impl Iterator<Item = usize> {
+        self.members.iter().copied().flatten().copied()
+    }
+
+    fn sorted_subscribers(&self) -> Vec<usize> {
+        let mut members: Vec<_> = self.subscribers().collect();
+        members.sort_unstable();
+        members
+    }
+
+    /// Earlier members take the remainder.
+    fn split(&mut self) {
+        let members = self.sorted_subscribers();
+        for (topic, count) in &self.topics {
+            let mut partitions = (0..).map(|number| (*topic, number));
+            let count = *count as usize;
+            for (place, member) in members.iter().enumerate().take(count) {
+                let size = count / members.len() + usize::from(place < count % members.len());
+                let share = self.shares.entry(*member).or_default();
+                share.extend(partitions.by_ref().take(size));
+            }
+        }
+    }
+
+    /// Leaves subscribers what they have. Returns the other partitions.
+    fn keep(&mut self, owners: &BTreeMap<Partition, usize>, loads: &mut [usize]) -> Vec<Partition> {
+        let (members, mut free) = (self.sorted_subscribers(), Vec::new());
+        for (topic, count) in &self.topics {
+            for partition in (0..).map(|number| (*topic, number)).take(*count as usize) {
+                match owners
+                    .get(&partition)
+                    .filter(|it| members.binary_search(it).is_ok())
+                {
+                    Some(owner) => {
+                        self.shares.entry(*owner).or_default().push(partition);
+                        loads[*owner] += 1;
+                    }
+                    None => free.push(partition),
+                }
+            }
+        }
+        // So that a member gives up some of each topic.
+        for share in self.shares.values_mut() {
+            share.sort_by_key(|(_, number)| *number);
+        }
+        free
+    }
+
+    fn takers(&self, loads: &[usize]) -> Takers {
+        self.subscribers()
+            .map(|it| Reverse((loads[it], it)))
+            .collect()
+    }
+
+    fn give(&mut self, partition: Partition, takers: &mut Takers, loads: &mut [usize]) {
+        if let Some(mut least) = takers.peek_mut() {
+            let Reverse((load, member)) = &mut *least;
+            *load += 1;
+            loads[*member] += 1;
+            self.shares.entry(*member).or_default().push(partition);
+        }
+    }
+
+    /// Moves partitions from the most loaded holder to the least loaded subscriber, while the two
+    /// differ by more than one. Returns how many it moved.
+    fn balance(&mut self, loads: &mut [usize]) -> usize {
+        let mut givers: BinaryHeap<_> = self.shares.keys().map(|it| (loads[*it], *it)).collect();
+        let (mut takers, mut moves) = (self.takers(loads), 0);
+        while let Some((most, giver)) = givers.pop()
+            && takers
+                .peek()
+                .is_some_and(|Reverse((least, _))| most > least + 1)
+        {
+            if let Some(partition) = self.shares.get_mut(&giver).and_then(Vec::pop) {
+                loads[giver] -= 1;
+                givers.push((most - 1, giver));
+                self.give(partition, &mut takers, loads);
+                moves += 1;
+            }
+        }
+        moves
+    }
+}

@@ -1,0 +1,219 @@
+//! JoinGroup, SyncGroup, Heartbeat and LeaveGroup in a consumer group. No member leads: JoinGroup
+//! reports the owned partitions and reconciles, and SyncGroup returns the result.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::roster::by_name;
+use super::{ClassicMember, ConsumerError, ConsumerGroup, Member, Partitions, Subscription, Turn};
+use crate::machine::group::GroupError;
+use crate::machine::group::classic::{
+    Caller, Join, JoinRefused, JoinReply, Joined, Leaving, MemberId, Protocol, Sync, SyncReply,
+    Synced,
+};
+use crate::machine::group::subscription::{self, ByTopic};
+
+impl ConsumerGroup {
+    /// `unique` gives a member id that nobody ever had.
+    pub(crate) fn classic_join(
+        &mut self,
+        join: &Join,
+        unique: impl FnOnce() -> String,
+        turn: &mut Turn<'_>,
+    ) -> JoinReply {
+        let id = if join.member_id.is_empty() {
+            unique().into()
+        } else {
+            join.member_id.clone()
+        };
+        let joined = self
+            .join_as(&id, join, turn)
+            .map_err(ConsumerError::classic);
+        let member = joined.map_err(|error| JoinRefused {
+            error,
+            member_id: match error {
+                GroupError::MemberIdRequired => id.clone(),
+                _ => join.member_id.clone(),
+            },
+        })?;
+        Ok(Joined {
+            member_id: MemberId(id),
+            generation: member.epoch,
+            protocol_type: Some(join.protocol_type.clone()),
+            protocol_name: member.protocols().first().map(|it| it.name.clone()),
+            leader: "".into(),
+            skip_assignment: false,
+            members: Vec::new(),
+        })
+    }
+
+    fn join_as(
+        &mut self,
+        id: &Arc<str>,
+        join: &Join,
+        turn: &mut Turn<'_>,
+    ) -> Result<Arc<Member>, ConsumerError> {
+        let caller = Caller {
+            member_id: id,
+            instance_id: join.instance_id.as_deref(),
+        };
+        if !turn.config.may_upgrade && !turn.config.may_downgrade {
+            return Err(GroupError::InconsistentGroupProtocol.into());
+        }
+        self.check_size(caller, turn)?;
+        let is_supported =
+            &*join.protocol_type == "consumer" && self.common_protocol(&join.protocols).is_some();
+        let classic = ClassicMember {
+            session_timeout_ms: join.session_timeout_ms,
+            protocols: join.protocols.clone(),
+        };
+        let described = classic.into_member(turn).filter(|_| is_supported);
+        let (described, owned) = described.ok_or(GroupError::InconsistentGroupProtocol)?;
+        let old = match (join.member_id.is_empty(), caller.instance_id) {
+            (true, None) if join.requires_member_id => Err(GroupError::MemberIdRequired)?,
+            (false, Some(_)) => Some(self.find(caller)?.clone()),
+            _ => self.predecessor(caller)?,
+        };
+        let member = Member {
+            id: id.clone(),
+            instance_id: join.instance_id.clone(),
+            rack_id: described.rack_id,
+            client_id: join.client_id.clone(),
+            client_host: join.client_host.clone(),
+            subscription: described.subscription,
+            rebalance_timeout_ms: join.rebalance_timeout_ms,
+            assignor: None,
+            classic: described.classic,
+            ..old.as_deref().cloned().unwrap_or_default()
+        };
+        self.update(old.as_deref(), member, (0, None), turn)?;
+        let member = self.reconcile(id, 0, Some(&owned))?;
+        // Now it has that long for its SyncGroup.
+        self.stop_rebalance_timeout(id);
+        self.start_rebalance_timeout(&member, turn);
+        Ok(member)
+    }
+
+    /// The first of some protocols that every classic member supports.
+    pub(super) fn common_protocol<'a>(&self, among: &'a [Protocol]) -> Option<&'a Arc<str>> {
+        let members = self.roster.members.values().filter(|it| it.is_classic());
+        let supports =
+            |member: &Member, name: &Arc<str>| member.protocols().iter().any(|it| it.name == *name);
+        let mut names = among.iter().map(|it| &it.name);
+        names.find(|name| members.clone().all(|it| supports(it, name)))
+    }
+
+    pub(crate) fn classic_sync(&mut self, sync: &Sync<'_>, turn: &Turn<'_>) -> SyncReply {
+        let member = self.classic_member(sync.caller, sync.generation)?;
+        let name = member.protocols().first().map(|it| it.name.clone());
+        if sync.protocol_type.is_some_and(|it| it != "consumer")
+            || sync
+                .protocol_name
+                .is_some_and(|it| Some(it) != name.as_deref())
+        {
+            return Err(GroupError::InconsistentGroupProtocol);
+        }
+        // One that has partitions to give up must hear which.
+        if member.epoch < self.roster.assignment_epoch && member.revoking.is_empty() {
+            self.start_rebalance_timeout(&member, turn);
+            return Err(GroupError::RebalanceInProgress);
+        }
+        self.stop_rebalance_timeout(&member.id);
+        self.restart_session(&member, turn);
+        Ok(Synced {
+            protocol_type: Some("consumer".into()),
+            protocol_name: name,
+            assignment: member.classic_assignment(turn),
+        })
+    }
+
+    pub(crate) fn classic_heartbeat(
+        &mut self,
+        caller: Caller<'_>,
+        generation: i32,
+        turn: &mut Turn<'_>,
+    ) -> Result<(), GroupError> {
+        self.classic_member(caller, generation)?;
+        self.update_targets(turn);
+        let member = self.find(caller)?.clone();
+        self.restart_session(&member, turn);
+        let mut missing = (member.target.iter()).filter(|it| !member.assigned.contains_key(it));
+        let is_waiting = member.epoch == self.roster.assignment_epoch
+            && member.revoking.is_empty()
+            && missing.any(|it| self.held.contains(it));
+        if self.roster.has_settled(&member) || is_waiting {
+            return Ok(());
+        }
+        self.start_rebalance_timeout(&member, turn);
+        Err(GroupError::RebalanceInProgress)
+    }
+
+    /// Operators also remove members of the consumer protocol this way.
+    pub(crate) fn classic_leave(
+        &mut self,
+        leaving: &Leaving,
+        turn: &mut Turn<'_>,
+    ) -> Result<(), GroupError> {
+        let (member_id, instance_id) = (&*leaving.member_id, leaving.instance_id.as_deref());
+        let member = match member_id {
+            "" => self
+                .static_member(instance_id)
+                .ok_or(GroupError::UnknownMemberId),
+            _ => self.find(Caller {
+                member_id,
+                instance_id,
+            }),
+        };
+        self.remove(&member?.id.clone(), "the member left the group", turn);
+        Ok(())
+    }
+
+    fn classic_member(
+        &self,
+        caller: Caller<'_>,
+        generation: i32,
+    ) -> Result<Arc<Member>, GroupError> {
+        match self.find(caller)? {
+            member if !member.is_classic() => Err(GroupError::UnknownMemberId),
+            member if member.epoch != generation => Err(GroupError::IllegalGeneration),
+            member => Ok(member.clone()),
+        }
+    }
+}
+
+impl ClassicMember {
+    /// A member with what the metadata says, and the partitions that it owns. `None` if the
+    /// metadata is no consumer's subscription.
+    pub(super) fn into_member(self, turn: &Turn<'_>) -> Option<(Member, Partitions)> {
+        let subscribed = subscription::subscribed(&self.protocols.first()?.metadata)?;
+        let names = subscribed.topics.into_iter().map(Arc::from).collect();
+        let member = Member {
+            rack_id: subscribed.rack.filter(|it| !it.is_empty()).map(Arc::from),
+            subscription: Arc::new(Subscription { names, regex: None }),
+            classic: Some(self),
+            ..Member::default()
+        };
+        Some((member, existing(subscribed.owned, turn)))
+    }
+}
+
+impl Member {
+    pub(super) fn classic_assignment(&self, turn: &Turn<'_>) -> Bytes {
+        let metadata = self.protocols().first().map_or(&[][..], |it| &it.metadata);
+        subscription::assignment(
+            metadata,
+            &by_name(self.assigned.keys().copied(), turn.topics),
+        )
+    }
+}
+
+/// Those of some partitions that exist.
+pub(super) fn existing(named: ByTopic, turn: &Turn<'_>) -> Partitions {
+    let topics = named.into_iter().filter_map(|(name, numbers)| {
+        let (id, count) = turn.topics.find(&name)?;
+        let exists = move |number: &i32| u32::try_from(*number).is_ok_and(|it| it < count);
+        Some(numbers.into_iter().filter(exists).map(move |it| (id, it)))
+    });
+    topics.flatten().collect()
+}

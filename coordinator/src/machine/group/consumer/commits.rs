@@ -1,0 +1,72 @@
+//! Who may commit and fetch offsets.
+
+use super::{ConsumerError, ConsumerGroup, Member};
+use crate::machine::group::GroupError;
+use crate::machine::group::classic::Caller;
+use crate::machine::group::offsets::NewOffset;
+
+impl ConsumerGroup {
+    /// OffsetCommit. `has_epoch` says whether its version carries a member epoch.
+    pub(crate) fn check_commit(
+        &self,
+        (member_id, epoch): (&str, i32),
+        has_epoch: bool,
+        offsets: &[NewOffset],
+    ) -> Result<(), ConsumerError> {
+        if epoch < 0 && self.roster.members.is_empty() {
+            return Ok(());
+        }
+        let member = self.member(member_id)?;
+        if !has_epoch && !member.is_classic() {
+            return Err(ConsumerError::CommitWithoutEpoch);
+        }
+        // A heartbeat can overtake a commit, so an older epoch is good for the partitions that the
+        // member has had ever since (KIP-1251).
+        let has_kept = |it: &NewOffset| {
+            let since = member.holds_since(&(it.topic_id, it.partition));
+            since.is_some_and(|since| since <= epoch)
+        };
+        if epoch == member.epoch || (epoch < member.epoch && offsets.iter().all(has_kept)) {
+            return Ok(());
+        }
+        Err(stale(member))
+    }
+
+    /// TxnOffsetCommit. A producer that names no member is not checked.
+    pub(crate) fn check_txn_commit(
+        &self,
+        caller: Caller<'_>,
+        epoch: i32,
+        offsets: &[NewOffset],
+    ) -> Result<(), GroupError> {
+        if epoch == -1 && caller.member_id.is_empty() && caller.instance_id.is_none() {
+            return Ok(());
+        }
+        (self.check_commit((caller.member_id, epoch), true, offsets))
+            .map_err(ConsumerError::classic)
+    }
+
+    /// OffsetFetch.
+    pub(crate) fn check_fetch(&self, member_id: &str, epoch: i32) -> Result<(), ConsumerError> {
+        let member = self.member(member_id)?;
+        (epoch == member.epoch)
+            .then_some(())
+            .ok_or_else(|| stale(member))
+    }
+
+    fn member(&self, id: &str) -> Result<&Member, GroupError> {
+        Ok(self
+            .roster
+            .members
+            .get(id)
+            .ok_or(GroupError::UnknownMemberId)?)
+    }
+}
+
+fn stale(member: &Member) -> ConsumerError {
+    if member.is_classic() {
+        GroupError::IllegalGeneration.into()
+    } else {
+        ConsumerError::StaleMemberEpoch
+    }
+}

@@ -1,0 +1,100 @@
+//! A running group changes its type.
+
+use std::sync::Arc;
+
+use super::classic_members::existing;
+use super::{BYTES_MAX, ClassicMember, ConsumerError, ConsumerGroup, Member, Roster, Turn};
+use crate::machine::group::classic::{ClassicGroup, Generation, StoredMember};
+use crate::machine::group::subscription;
+
+impl ConsumerGroup {
+    /// The consumer group that continues a classic one. Its generation becomes every epoch.
+    pub(crate) fn upgraded(from: &ClassicGroup, turn: &Turn<'_>) -> Result<Self, ConsumerError> {
+        let reject = ConsumerError::Classic;
+        let mut group = Self::new(turn.now);
+        if from.members().next().is_none() {
+            return Ok(group);
+        } else if !turn.config.may_upgrade {
+            return Err(reject("group.consumer.migration.policy forbids an upgrade"));
+        } else if !from.uses_consumer_protocol() {
+            return Err(reject("its members are not consumers"));
+        }
+        let epoch = from.generation().max(1);
+        group.roster = Arc::new(Roster::at(epoch));
+        let (mut members, mut claims, mut owned) = (Vec::new(), Vec::new(), Vec::new());
+        for (stored, protocols) in from.members() {
+            let classic = ClassicMember {
+                session_timeout_ms: stored.session_timeout_ms,
+                protocols: protocols.to_vec(),
+            };
+            // librdkafka copies a sticky member's own user data into its assignment, and never
+            // reads it there.
+            let is_sticky = protocols.iter().any(|it| &*it.name == "cooperative-sticky");
+            let assigned = subscription::plain_partitions(&stored.assignment)
+                .or_else(|| subscription::partitions(&stored.assignment).filter(|_| is_sticky));
+            let unknown = reject("its assignor uses user data or an unknown format");
+            let ((member, owns), assigned) =
+                classic.into_member(turn).zip(assigned).ok_or(unknown)?;
+            claims.push((members.len(), existing(assigned, turn)));
+            owned.push((members.len(), owns));
+            members.push(Member {
+                id: stored.id,
+                instance_id: stored.instance_id,
+                client_id: stored.client_id,
+                client_host: stored.client_host,
+                rebalance_timeout_ms: stored.rebalance_timeout_ms,
+                epoch,
+                previous_epoch: epoch,
+                ..member
+            });
+        }
+        // During a cooperative rebalance, a member still has partitions that nobody is assigned.
+        for (place, partitions) in claims.into_iter().chain(owned) {
+            for partition in partitions.into_iter().filter(|it| group.held.insert(*it)) {
+                members[place].target.insert(partition);
+                members[place].assigned.insert(partition, epoch);
+            }
+        }
+        for member in members {
+            group.restart_session(&member, turn);
+            group.put(&member.id.clone(), member);
+        }
+        if group.roster.members.len() > turn.config.max_size || group.bytes > BYTES_MAX {
+            return Err(reject("it is too large for a consumer group"));
+        }
+        Ok(group)
+    }
+
+    /// The generation that a classic group continues with, once only classic members are left.
+    pub(crate) fn downgraded(&self, max_size: usize, turn: &Turn<'_>) -> Option<Generation> {
+        let members = &self.roster.members;
+        if !turn.config.may_downgrade
+            || self.classic_members < members.len()
+            || members.len() > max_size
+        {
+            return None;
+        }
+        let leader = members.values().next()?;
+        let protocol = self.common_protocol(leader.protocols())?;
+        let members = members.values().map(|member| {
+            let chosen = member.protocols().iter().find(|it| it.name == *protocol)?;
+            Some(StoredMember {
+                id: member.id.clone(),
+                instance_id: member.instance_id.clone(),
+                replaced_id: None,
+                client_id: member.client_id.clone(),
+                client_host: member.client_host.clone(),
+                session_timeout_ms: member.classic.as_ref()?.session_timeout_ms,
+                rebalance_timeout_ms: member.rebalance_timeout_ms,
+                metadata: chosen.metadata.clone(),
+                assignment: member.classic_assignment(turn),
+            })
+        });
+        Some(Generation {
+            number: self.roster.assignment_epoch,
+            protocol_name: Some(protocol.clone()),
+            leader: Some(leader.id.clone()),
+            members: members.collect::<Option<_>>()?,
+        })
+    }
+}

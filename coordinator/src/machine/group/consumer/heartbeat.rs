@@ -1,0 +1,261 @@
+//! ConsumerGroupHeartbeat: who is calling, and what the request changes.
+
+use std::sync::Arc;
+
+use super::roster::{AWAY, bytes_of};
+use super::{
+    BYTES_MAX, Beat, ConsumerError, ConsumerGroup, Heartbeat, Member, Resolved, Subscription, Turn,
+};
+use crate::machine::group::GroupError;
+use crate::machine::group::classic::{Caller, Fact, MemberId};
+
+/// The heartbeat interval of a member that waits for a target, or for partitions of others.
+const WAITING_INTERVAL_MS: u32 = 500;
+/// While topics keep changing, a regex is resolved at most this often.
+const RESOLVE_INTERVAL_MS: u64 = 1000;
+
+impl Heartbeat {
+    fn caller(&self) -> Caller<'_> {
+        Caller {
+            member_id: &self.member_id,
+            instance_id: self.instance_id.as_deref(),
+        }
+    }
+
+    /// Whether it repeats everything, as clients do after an error or a lost response.
+    fn is_full(&self) -> bool {
+        let subscribes = self.names.is_some() || self.regex.is_some();
+        subscribes && self.rebalance_timeout_ms.is_some() && self.owned.is_some()
+    }
+
+    fn applied_to(&self, old: &Member) -> Member {
+        let mut subscription = old.subscription.clone();
+        if let Some(names) = self.names.as_ref().filter(|it| **it != subscription.names) {
+            let (names, regex) = (names.clone(), subscription.regex.clone());
+            subscription = Arc::new(Subscription { names, regex });
+        }
+        let regex = (self.regex.clone()).map(|it| Some(it).filter(|it| !it.is_empty()));
+        if let Some(regex) = regex.filter(|it| *it != subscription.regex) {
+            Arc::make_mut(&mut subscription).regex = regex;
+        }
+        Member {
+            id: self.member_id.clone(),
+            instance_id: self.instance_id.clone().or_else(|| old.instance_id.clone()),
+            rack_id: self.rack_id.clone().or_else(|| old.rack_id.clone()),
+            client_id: self.client_id.clone(),
+            client_host: self.client_host.clone(),
+            subscription,
+            rebalance_timeout_ms: (self.rebalance_timeout_ms).unwrap_or(old.rebalance_timeout_ms),
+            assignor: self.assignor.or(old.assignor),
+            classic: None,
+            ..old.clone()
+        }
+    }
+}
+
+impl ConsumerGroup {
+    /// A member joins, stays or leaves.
+    ///
+    /// # Errors
+    /// Kafka's reasons in Kafka's order, then [`ConsumerError::Unresolved`].
+    pub fn heartbeat(
+        &mut self,
+        request: &Heartbeat,
+        turn: &mut Turn<'_>,
+    ) -> Result<Beat, ConsumerError> {
+        if request.epoch < 0 {
+            return self.leave(request, turn);
+        }
+        self.check_size(request.caller(), turn)?;
+        let old = self.identify(request)?;
+        let member = request.applied_to(old.as_deref().unwrap_or(&Member::default()));
+        let resolved = self.resolution(&member, request, turn)?;
+        self.update(old.as_deref(), member, (request.epoch, resolved), turn)?;
+        let owned = request.owned.as_ref();
+        let member = self.reconcile(&request.member_id, request.epoch, owned)?;
+        if !member.revoking.is_empty() {
+            self.start_rebalance_timeout(&member, turn);
+        }
+        let is_known = old.is_some_and(|old| {
+            old.epoch == request.epoch && old.assigned.keys().eq(member.assigned.keys())
+        });
+        let is_waiting = self.roster.epoch > self.roster.assignment_epoch
+            || (member.revoking.is_empty() && !self.roster.has_settled(&member));
+        let interval_ms = turn.timing.heartbeat_interval_ms;
+        Ok(Beat {
+            epoch: member.epoch,
+            interval_ms: if is_waiting {
+                interval_ms.min(WAITING_INTERVAL_MS)
+            } else {
+                interval_ms
+            },
+            assignment: (!is_known || request.is_full())
+                .then(|| member.assigned.keys().copied().collect()),
+        })
+    }
+
+    fn leave(&mut self, request: &Heartbeat, turn: &mut Turn<'_>) -> Result<Beat, ConsumerError> {
+        let mut member = Member::clone(self.find(request.caller())?);
+        if request.epoch == AWAY {
+            member.epoch = AWAY;
+            member.revoking.clear();
+            member.assigned.values_mut().for_each(|epoch| *epoch = 0);
+            self.stop_rebalance_timeout(&member.id);
+            self.put(&request.member_id, member);
+        } else {
+            self.remove(&member.id, "the member left the group", turn);
+        }
+        Ok(Beat {
+            epoch: request.epoch,
+            interval_ms: 0,
+            assignment: None,
+        })
+    }
+
+    pub(super) fn check_size(
+        &self,
+        caller: Caller<'_>,
+        turn: &Turn<'_>,
+    ) -> Result<(), ConsumerError> {
+        let members = &self.roster.members;
+        let is_known = members.contains_key(caller.member_id)
+            || self.static_member(caller.instance_id).is_some();
+        if !is_known && members.len() >= turn.config.max_size {
+            return Err(ConsumerError::Full("group.consumer.max.size"));
+        }
+        Ok(())
+    }
+
+    /// The member that sends the request, or that its sender replaces. `None` for a new one.
+    fn identify(&self, request: &Heartbeat) -> Result<Option<Arc<Member>>, ConsumerError> {
+        if request.epoch == 0 {
+            let old = self.predecessor(request.caller())?;
+            let is_in_use = |it: &Arc<Member>| {
+                it.id != request.member_id && it.epoch != AWAY && !it.is_classic()
+            };
+            if old.as_ref().is_some_and(is_in_use) {
+                return Err(ConsumerError::UnreleasedInstanceId);
+            }
+            return Ok(old);
+        }
+        let member = self.find(request.caller())?;
+        let mut owned = request.owned.iter().flatten();
+        let missed_a_response = request.epoch < member.epoch
+            && request.epoch == member.previous_epoch
+            && request.owned.is_some()
+            && owned.all(|it| member.holds_since(it).is_some());
+        if request.epoch != member.epoch && !missed_a_response {
+            return Err(ConsumerError::FencedMemberEpoch);
+        }
+        Ok(Some(member.clone()))
+    }
+
+    /// The member whose place a joining one takes: by instance id, or else by member id.
+    pub(super) fn predecessor(
+        &self,
+        caller: Caller<'_>,
+    ) -> Result<Option<Arc<Member>>, GroupError> {
+        let same_id = self.roster.members.get(caller.member_id);
+        match (self.static_member(caller.instance_id), same_id) {
+            (Some(one), Some(other)) if one.id != other.id => Err(GroupError::FencedInstanceId),
+            (one, other) => Ok(one.or(other).cloned()),
+        }
+    }
+
+    /// The new resolution of the member's regex, if the request brings one.
+    fn resolution<'a>(
+        &self,
+        member: &Member,
+        request: &'a Heartbeat,
+        turn: &Turn<'_>,
+    ) -> Result<Option<&'a Resolved>, ConsumerError> {
+        let Some(regex) = &member.subscription.regex else {
+            return Ok(None);
+        };
+        let brought = request.resolved.as_ref().filter(|it| it.regex == *regex);
+        let is_fresh = self.resolved.get(regex).is_some_and(|(revision, at)| {
+            let age = turn.now.mono_ms.saturating_sub(*at);
+            age < turn.config.regex_refresh_ms
+                && (*revision == turn.topics.revision() || age < RESOLVE_INTERVAL_MS)
+        });
+        if brought.is_none() && !is_fresh {
+            return Err(ConsumerError::Unresolved(regex.clone()));
+        }
+        Ok(brought)
+    }
+
+    /// Takes over what a member says about itself in a request with `epoch`, and brings the targets
+    /// up to date.
+    pub(super) fn update(
+        &mut self,
+        old: Option<&Member>,
+        mut member: Member,
+        (epoch, resolved): (i32, Option<&Resolved>),
+        turn: &mut Turn<'_>,
+    ) -> Result<(), ConsumerError> {
+        let matches = resolved.filter(|it| self.roster.regexes.get(&it.regex) != Some(&it.names));
+        if old != Some(&member) || matches.is_some() {
+            self.check_room(old, &member, matches, turn)?;
+        }
+        if let Some(it) = resolved {
+            (self.resolved).insert(it.regex.clone(), (it.revision, turn.now.mono_ms));
+        }
+        if let Some(it) = matches {
+            let regexes = &mut Arc::make_mut(&mut self.roster).regexes;
+            let before = regexes.insert(it.regex.clone(), it.names.clone());
+            self.bytes = self.bytes + bytes_of(&it.names) - before.map_or(0, |it| bytes_of(&it));
+        }
+        let subscribes_anew = old.is_some_and(|old| old.subscription != member.subscription);
+        if subscribes_anew {
+            self.revoke_unsubscribed(&mut member, turn);
+        }
+        if let Some(old) = old.filter(|old| old.id != member.id) {
+            self.stop_timers(&old.id);
+            turn.facts.push(Fact::Replaced {
+                instance_id: member.instance_id.clone().unwrap_or_default(),
+                old: MemberId(old.id.clone()),
+                new: MemberId(member.id.clone()),
+            });
+        }
+        self.restart_session(&member, turn);
+        let votes_anew = old.is_some_and(|old| old.assignor != member.assignor);
+        if old != Some(&member) {
+            member.previous_epoch = epoch;
+            self.put(&old.map_or(&member.id, |it| &it.id).clone(), member);
+        }
+        if old.is_none() {
+            self.raise_epoch("a member joined", turn);
+        } else if subscribes_anew || matches.is_some() {
+            self.raise_epoch("a subscription changed", turn);
+        } else if votes_anew && self.preferred_assignor(turn) != self.roster.assignor {
+            self.raise_epoch("the preferred assignor changed", turn);
+        }
+        self.update_targets(turn);
+        Ok(())
+    }
+
+    fn check_room(
+        &self,
+        old: Option<&Member>,
+        member: &Member,
+        matches: Option<&Resolved>,
+        turn: &Turn<'_>,
+    ) -> Result<(), ConsumerError> {
+        let (mut more, mut less) = (member.bytes(), old.map_or(0, Member::bytes));
+        if !self.subscriptions.contains_key(&member.subscription) {
+            more += member.subscription.bytes();
+        }
+        if let Some(it) = matches {
+            more += bytes_of(&it.names);
+            less += (self.roster.regexes.get(&it.regex)).map_or(0, |it| bytes_of(it));
+        }
+        match more.saturating_sub(less) {
+            0 => Ok(()),
+            grows if self.bytes + grows > BYTES_MAX => Err(ConsumerError::Full(
+                "its limit of 16 MiB for members and subscriptions",
+            )),
+            grows if grows > turn.room => Err(GroupError::CoordinatorNotAvailable.into()),
+            _ => Ok(()),
+        }
+    }
+}

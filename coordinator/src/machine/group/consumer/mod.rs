@@ -1,0 +1,266 @@
+//! The consumer group protocol (KIP-848): the coordinator assigns partitions, and each member moves
+//! towards its target by its own heartbeats.
+//!
+//! A change of members, subscriptions or topics raises the *group epoch*. The next heartbeat
+//! computes a target for every member, as of the *assignment epoch*. A member first gives up what
+//! is not in its target. Only then does its *member epoch* advance, and it receives the partitions
+//! that no other member holds.
+//!
+//! Everything that must survive a restart is in the [`Roster`]. It is copied on write, so an
+//! unchanged `Arc` means that there is nothing to store.
+
+mod assignors;
+mod classic_members;
+mod commits;
+mod config;
+mod convert;
+mod heartbeat;
+mod protocol;
+mod reconcile;
+mod roster;
+mod target;
+
+#[cfg(test)]
+mod model_tests;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+pub use assignors::Assignor;
+pub use config::{ConsumerConfig, Timing};
+pub use protocol::{Beat, ConsumerError, Heartbeat, Resolved, Revision, Topics, Turn};
+pub(crate) use roster::{ClassicMember, Held, by_name};
+pub use roster::{Member, Names, Partition, Partitions, Roster, Subscription, by_topic};
+
+use super::classic::{Caller, Fact, MemberId};
+use super::timers::Timers;
+use super::{GroupError, Now};
+
+/// The most bytes that the members, subscriptions and resolved regexes of a group take in its file.
+const BYTES_MAX: usize = 16 << 20;
+/// The memory for one partition: in a target, in an assignment, and among those that are held.
+const PARTITION_BYTES: usize = 128;
+
+/// Why a member would be removed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Timeout {
+    Session,
+    Rebalance,
+}
+
+/// A group.
+#[derive(Debug, Clone)]
+pub struct ConsumerGroup {
+    roster: Arc<Roster>,
+    /// When the last member left, in ms since the Unix epoch.
+    emptied_ms: i64,
+    timers: Timers<(Timeout, Arc<str>)>,
+    /// When the target was computed, in monotonic milliseconds.
+    assigned_at: Option<u64>,
+    /// The revision of the cluster's topics that the roster was last compared with.
+    revision: Option<Revision>,
+    /// The revision that each regex was resolved against, and when.
+    resolved: BTreeMap<Arc<str>, (Revision, u64)>,
+    // The rest is derived from the roster.
+    /// What some member is assigned or is revoking.
+    held: Partitions,
+    by_instance: BTreeMap<Arc<str>, Arc<str>>,
+    /// Equal subscriptions are shared. This counts the members of each.
+    subscriptions: BTreeMap<Arc<Subscription>, usize>,
+    classic_members: usize,
+    bytes: usize,
+}
+
+impl ConsumerGroup {
+    /// A group without members.
+    pub fn new(now: Now) -> Self {
+        Self {
+            roster: Arc::new(Roster::at(1)),
+            emptied_ms: now.wall_ms,
+            timers: Timers::new(),
+            assigned_at: None,
+            revision: None,
+            resolved: BTreeMap::new(),
+            held: Partitions::new(),
+            by_instance: BTreeMap::new(),
+            subscriptions: BTreeMap::new(),
+            classic_members: 0,
+            bytes: 0,
+        }
+    }
+
+    /// Continues a stored group. Every timeout starts again.
+    pub(crate) fn restore(roster: Arc<Roster>, emptied_ms: Option<i64>, turn: &Turn<'_>) -> Self {
+        let mut group = Self::new(turn.now);
+        group.emptied_ms = emptied_ms.unwrap_or(turn.now.wall_ms);
+        for member in roster.members.values() {
+            group.index(member);
+            group.restart_session(member, turn);
+            if !member.revoking.is_empty() {
+                group.start_rebalance_timeout(member, turn);
+            }
+        }
+        let regexes = roster.regexes.values();
+        group.bytes += regexes.map(|it| roster::bytes_of(it)).sum::<usize>();
+        group.roster = roster;
+        group
+    }
+
+    /// The state to store.
+    pub fn roster(&self) -> &Arc<Roster> {
+        &self.roster
+    }
+
+    /// Since when there are no members, in ms since the Unix epoch.
+    pub(crate) fn empty_since(&self) -> Option<i64> {
+        self.roster.members.is_empty().then_some(self.emptied_ms)
+    }
+
+    /// Roughly what the group takes in memory.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes + self.held.len() * PARTITION_BYTES
+    }
+
+    pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
+        let mut subscriptions = self.subscriptions.keys();
+        subscriptions.any(|it| self.roster.covers(it, topic))
+    }
+
+    /// When to call [`ConsumerGroup::on_deadline`], in monotonic milliseconds.
+    pub(crate) fn next_deadline(&self) -> Option<u64> {
+        self.timers.next()
+    }
+
+    /// Removes the members whose time is up.
+    pub(crate) fn on_deadline(&mut self, turn: &mut Turn<'_>) {
+        while let Some((timeout, id)) = self.timers.pop_due(turn.now.mono_ms) {
+            let reason = match timeout {
+                Timeout::Session => "the member's session timed out",
+                Timeout::Rebalance => "the member did not rebalance within its rebalance timeout",
+            };
+            self.remove(&id, reason, turn);
+        }
+    }
+
+    /// The member that a request names. An instance id takes precedence over the member id.
+    fn find(&self, caller: Caller<'_>) -> Result<&Arc<Member>, GroupError> {
+        if let Some(instance) = caller.instance_id {
+            let id = self.by_instance.get(instance);
+            if **id.ok_or(GroupError::UnknownMemberId)? != *caller.member_id {
+                return Err(GroupError::FencedInstanceId);
+            }
+        }
+        let member = self.roster.members.get(caller.member_id);
+        member.ok_or(GroupError::UnknownMemberId)
+    }
+
+    fn static_member(&self, instance_id: Option<&str>) -> Option<&Arc<Member>> {
+        self.roster.members.get(self.by_instance.get(instance_id?)?)
+    }
+
+    fn remove(&mut self, id: &str, reason: &str, turn: &mut Turn<'_>) {
+        let Some(member) = self.take(id) else { return };
+        self.release(&member.subscription);
+        self.stop_timers(&member.id);
+        turn.facts.push(Fact::Removed {
+            member: MemberId(member.id.clone()),
+            reason: reason.to_owned(),
+        });
+        self.raise_epoch("a member left", turn);
+        self.emptied_ms = turn.now.wall_ms;
+    }
+
+    /// Puts a member in the place of the one with the id `old`, if there is one.
+    fn put(&mut self, old: &str, mut member: Member) {
+        let old = self.take(old);
+        if let Some((shared, _)) = self.subscriptions.get_key_value(&member.subscription) {
+            member.subscription = shared.clone();
+        }
+        self.index(&member);
+        if let Some(old) = old {
+            self.release(&old.subscription);
+        }
+        let members = &mut Arc::make_mut(&mut self.roster).members;
+        members.insert(member.id.clone(), Arc::new(member));
+    }
+
+    fn index(&mut self, member: &Member) {
+        self.held.extend(member.holds());
+        let instance = member.instance_id.clone();
+        (self.by_instance).extend(instance.map(|it| (it, member.id.clone())));
+        self.classic_members += usize::from(member.is_classic());
+        self.bytes += member.bytes();
+        let users = self.subscriptions.entry(member.subscription.clone());
+        *users.or_insert_with(|| {
+            self.bytes += member.subscription.bytes();
+            0
+        }) += 1;
+    }
+
+    /// Takes a member out. Its subscription stays until it is released.
+    fn take(&mut self, id: &str) -> Option<Arc<Member>> {
+        self.roster.members.get(id)?;
+        let member = Arc::make_mut(&mut self.roster).members.remove(id)?;
+        for partition in member.holds() {
+            self.held.remove(&partition);
+        }
+        if let Some(instance) = &member.instance_id {
+            self.by_instance.remove(instance);
+        }
+        self.classic_members -= usize::from(member.is_classic());
+        self.bytes -= member.bytes();
+        Some(member)
+    }
+
+    fn release(&mut self, subscription: &Subscription) {
+        if let Some(users @ 2..) = self.subscriptions.get_mut(subscription) {
+            *users -= 1;
+            return;
+        }
+        self.subscriptions.remove(subscription);
+        self.bytes -= subscription.bytes();
+        if let Some(regex) = &subscription.regex
+            && (self.subscriptions.keys()).all(|it| it.regex != subscription.regex)
+        {
+            let names = Arc::make_mut(&mut self.roster).regexes.remove(regex);
+            self.bytes -= names.map_or(0, |it| roster::bytes_of(&it));
+            self.resolved.remove(regex);
+        }
+    }
+
+    fn raise_epoch(&mut self, reason: &str, turn: &mut Turn<'_>) {
+        let roster = Arc::make_mut(&mut self.roster);
+        turn.facts.push(Fact::Rebalancing {
+            generation: roster.epoch,
+            reason: reason.to_owned(),
+        });
+        roster.epoch = roster.epoch.saturating_add(1);
+    }
+
+    fn restart_session(&mut self, member: &Member, turn: &Turn<'_>) {
+        let classic = member.classic.as_ref().map(|it| it.session_timeout_ms);
+        let after_ms = classic.unwrap_or(turn.timing.session_timeout_ms);
+        (self.timers).set(
+            (Timeout::Session, member.id.clone()),
+            turn.now.mono_ms,
+            after_ms,
+        );
+    }
+
+    /// A timeout that is running keeps its deadline.
+    fn start_rebalance_timeout(&mut self, member: &Member, turn: &Turn<'_>) {
+        let key = (Timeout::Rebalance, member.id.clone());
+        (self.timers).start(key, turn.now.mono_ms, member.rebalance_timeout_ms);
+    }
+
+    fn stop_rebalance_timeout(&mut self, id: &Arc<str>) {
+        self.timers.cancel((Timeout::Rebalance, id.clone()));
+    }
+
+    fn stop_timers(&mut self, id: &Arc<str>) {
+        self.timers.cancel((Timeout::Session, id.clone()));
+        self.stop_rebalance_timeout(id);
+    }
+}

@@ -1,0 +1,145 @@
+//! What goes into the machine and what comes out of it.
+
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use super::{Assignor, ConsumerConfig, Names, Partitions, Timing};
+use crate::machine::group::classic::Fact;
+use crate::machine::group::{GroupError, Now};
+
+/// Changes whenever the topics of the cluster may have changed.
+pub type Revision = (u64, u64);
+
+/// The topics of the cluster at one moment.
+pub trait Topics {
+    /// Which moment that is.
+    fn revision(&self) -> Revision;
+    /// The id and partition count of a topic.
+    fn find(&self, name: &str) -> Option<(Uuid, u32)>;
+    /// The name of a topic.
+    fn name(&self, id: Uuid) -> Option<Arc<str>>;
+}
+
+/// What one call of the machine needs besides the request.
+pub struct Turn<'a> {
+    pub(crate) config: &'a ConsumerConfig,
+    pub(crate) timing: Timing,
+    pub(crate) topics: &'a dyn Topics,
+    pub(crate) now: Now,
+    /// How many more bytes the members of all groups may take.
+    pub(crate) room: usize,
+    /// What happened, for the log.
+    pub(crate) facts: Vec<Fact>,
+}
+
+impl std::fmt::Debug for Turn<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Turn")
+    }
+}
+
+impl<'a> Turn<'a> {
+    /// For a group without configs of its own.
+    pub fn new(config: &'a ConsumerConfig, topics: &'a dyn Topics, now: Now) -> Self {
+        Self {
+            config,
+            timing: config.timing,
+            topics,
+            now,
+            room: usize::MAX,
+            facts: Vec::new(),
+        }
+    }
+}
+
+/// A ConsumerGroupHeartbeat request. `None` means unchanged.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Heartbeat {
+    /// The member id. It is not empty.
+    pub member_id: Arc<str>,
+    /// 0 joins, -1 leaves, and -2 leaves but keeps the assignment for a static replacement.
+    pub epoch: i32,
+    /// The `group.instance.id` of a static member.
+    pub instance_id: Option<Arc<str>>,
+    /// The client's `client.rack`.
+    pub rack_id: Option<Arc<str>>,
+    /// The client's `client.id`.
+    pub client_id: Arc<str>,
+    /// The client's host.
+    pub client_host: Arc<str>,
+    /// How long the member may take to give up partitions.
+    pub rebalance_timeout_ms: Option<u32>,
+    /// The subscribed topics.
+    pub names: Option<Names>,
+    /// The subscribed regex. An empty one clears it.
+    pub regex: Option<Arc<str>>,
+    /// The preferred assignor.
+    pub assignor: Option<Assignor>,
+    /// The partitions that the member has.
+    pub owned: Option<Partitions>,
+    /// Set when the request is repeated after [`ConsumerError::Unresolved`].
+    pub resolved: Option<Resolved>,
+}
+
+/// The topics that a regex matches.
+#[derive(Debug, Clone)]
+pub struct Resolved {
+    pub(crate) regex: Arc<str>,
+    pub(crate) revision: Revision,
+    pub(crate) names: Arc<Names>,
+}
+
+/// A successful heartbeat.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Beat {
+    /// The member epoch.
+    pub epoch: i32,
+    /// When to send the next one.
+    pub interval_ms: u32,
+    /// The partitions that the member may use, if it may not know them.
+    pub assignment: Option<Partitions>,
+}
+
+/// Why a request is rejected. The group is unchanged.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ConsumerError {
+    /// A reason that classic groups have too.
+    #[error(transparent)]
+    Group(#[from] GroupError),
+    /// A heartbeat with the wrong epoch.
+    #[error("the member epoch is fenced; the member must give up its partitions and rejoin")]
+    FencedMemberEpoch,
+    /// An offset request with the wrong epoch.
+    #[error("the member epoch is stale")]
+    StaleMemberEpoch,
+    /// The static member with this instance id has not left.
+    #[error("another member still uses the group instance id")]
+    UnreleasedInstanceId,
+    /// An OffsetCommit of a version that has no member epochs.
+    #[error("a member of a consumer group must use OffsetCommit version 9 or later")]
+    CommitWithoutEpoch,
+    /// The group has reached a limit, which the text names.
+    #[error("the group has reached {0}")]
+    Full(&'static str),
+    /// The group is a classic one, and stays so for the reason given.
+    #[error("the group uses the classic protocol, and {0}")]
+    Classic(&'static str),
+    /// The caller must resolve this regex and repeat the request.
+    #[error("the regex has not been resolved")]
+    Unresolved(Arc<str>),
+}
+
+impl ConsumerError {
+    /// The nearest reason that the classic protocol has.
+    pub(crate) fn classic(self) -> GroupError {
+        match self {
+            Self::Group(error) => error,
+            Self::Full(_) => GroupError::GroupMaxSizeReached,
+            _ => GroupError::IllegalGeneration,
+        }
+    }
+}

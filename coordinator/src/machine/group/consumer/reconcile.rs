@@ -1,0 +1,57 @@
+//! Moves one member towards its target.
+
+use std::sync::Arc;
+
+use super::{ConsumerGroup, Held, Member, Partition, Partitions, Turn};
+use crate::machine::group::GroupError;
+
+impl ConsumerGroup {
+    /// Takes as many steps as a request with this epoch and these owned partitions allows.
+    pub(super) fn reconcile(
+        &mut self,
+        id: &str,
+        epoch: i32,
+        owned: Option<&Partitions>,
+    ) -> Result<Arc<Member>, GroupError> {
+        let old = self.roster.members.get(id).cloned();
+        let old = old.ok_or(GroupError::UnknownMemberId)?;
+        // A request without a list acknowledges nothing.
+        let owns_any = |held: &Held| {
+            held.keys()
+                .any(|it| owned.is_none_or(|all| all.contains(it)))
+        };
+        if self.roster.has_settled(&old) || owns_any(&old.revoking) {
+            return Ok(old);
+        }
+        self.stop_rebalance_timeout(&old.id);
+        let mut member = Member::clone(&old);
+        let unwanted = (member.assigned).extract_if(.., |it, _| !old.target.contains(it));
+        member.revoking = unwanted.collect();
+        if !owns_any(&member.revoking) {
+            member.revoking.clear();
+            member.epoch = self.roster.assignment_epoch;
+            for partition in &old.target {
+                if !self.held.contains(partition) || old.revoking.contains_key(partition) {
+                    member.assigned.insert(*partition, member.epoch);
+                }
+            }
+        }
+        if member == *old {
+            return Ok(old);
+        }
+        member.previous_epoch = epoch;
+        self.put(id, member.clone());
+        Ok(Arc::new(member))
+    }
+
+    /// A member gives up the topics that it unsubscribes from without waiting for a new target.
+    pub(super) fn revoke_unsubscribed(&self, member: &mut Member, turn: &Turn<'_>) {
+        let is_subscribed = |(topic, _): &Partition| {
+            let name = turn.topics.name(*topic);
+            name.is_some_and(|name| self.roster.covers(&member.subscription, &name))
+        };
+        member.target.retain(is_subscribed);
+        let unwanted = member.assigned.extract_if(.., |it, _| !is_subscribed(it));
+        member.revoking.extend(unwanted);
+    }
+}

@@ -1,0 +1,199 @@
+//! The state of a consumer group that its file holds.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use super::{Assignor, Topics};
+use crate::machine::group::classic::Protocol;
+use crate::machine::group::offsets::json_len;
+
+/// A topic id and a partition number.
+pub type Partition = (Uuid, i32);
+/// A set of partitions.
+pub type Partitions = BTreeSet<Partition>;
+/// Topic names.
+pub type Names = BTreeSet<Arc<str>>;
+/// Partitions, each with the member epoch at which the member received it.
+pub(crate) type Held = BTreeMap<Partition, i32>;
+
+/// The epoch of a static member that has left, and whose assignment waits for its replacement.
+pub(super) const AWAY: i32 = -2;
+
+/// Partition numbers by topic id.
+pub fn by_topic(partitions: impl IntoIterator<Item = Partition>) -> BTreeMap<Uuid, Vec<i32>> {
+    let mut topics: BTreeMap<Uuid, Vec<i32>> = BTreeMap::new();
+    for (topic, number) in partitions {
+        topics.entry(topic).or_default().push(number);
+    }
+    topics
+}
+
+/// The epochs and members of a group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Roster {
+    /// The group epoch.
+    pub epoch: i32,
+    /// The group epoch that the targets were computed for.
+    pub assignment_epoch: i32,
+    /// What computed them.
+    pub assignor: Assignor,
+    /// The members by id.
+    pub members: BTreeMap<Arc<str>, Arc<Member>>,
+    /// The id and partition count of each subscribed topic that exists.
+    pub(crate) topics: Arc<BTreeMap<Arc<str>, (Uuid, u32)>>,
+    /// The topics that each subscribed regex matches.
+    pub(crate) regexes: BTreeMap<Arc<str>, Arc<Names>>,
+}
+
+impl Roster {
+    pub(super) fn at(epoch: i32) -> Self {
+        Self {
+            epoch,
+            assignment_epoch: epoch,
+            assignor: Assignor::Uniform,
+            members: BTreeMap::new(),
+            topics: Arc::default(),
+            regexes: BTreeMap::new(),
+        }
+    }
+
+    /// Kafka's name of the group's state.
+    pub fn state(&self) -> &'static str {
+        if self.members.is_empty() {
+            "Empty"
+        } else if self.epoch > self.assignment_epoch {
+            "Assigning"
+        } else if self.members.values().all(|it| self.has_settled(it)) {
+            "Stable"
+        } else {
+            "Reconciling"
+        }
+    }
+
+    pub(super) fn has_settled(&self, member: &Member) -> bool {
+        member.epoch == self.assignment_epoch
+            && member.revoking.is_empty()
+            && member.assigned.len() == member.target.len()
+    }
+
+    /// The topics of a subscription. A name may come twice.
+    pub(super) fn names<'a>(&'a self, of: &'a Subscription) -> impl Iterator<Item = &'a Arc<str>> {
+        of.names
+            .iter()
+            .chain(self.matched(of).into_iter().flatten())
+    }
+
+    pub(super) fn covers(&self, subscription: &Subscription, topic: &str) -> bool {
+        subscription.names.contains(topic)
+            || (self.matched(subscription)).is_some_and(|it| it.contains(topic))
+    }
+
+    fn matched(&self, subscription: &Subscription) -> Option<&Names> {
+        Some(self.regexes.get(subscription.regex.as_ref()?)?)
+    }
+}
+
+/// The topics that a member wants.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct Subscription {
+    /// By name.
+    pub names: Names,
+    /// By an RE2 pattern.
+    pub regex: Option<Arc<str>>,
+}
+
+impl Subscription {
+    /// An upper bound of its size in the file. The regex is there twice.
+    pub(super) fn bytes(&self) -> usize {
+        64 + bytes_of(&self.names) + 2 * self.regex.as_deref().map_or(0, json_len)
+    }
+}
+
+pub(super) fn bytes_of(names: &Names) -> usize {
+    names.iter().map(|name| json_len(name) + 32).sum()
+}
+
+/// A member.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Member {
+    /// The member id.
+    pub id: Arc<str>,
+    /// The `group.instance.id` of a static member.
+    pub instance_id: Option<Arc<str>>,
+    /// The client's `client.rack`.
+    pub rack_id: Option<Arc<str>>,
+    /// The client's `client.id`.
+    pub client_id: Arc<str>,
+    /// The client's host.
+    pub client_host: Arc<str>,
+    /// The topics that it wants.
+    pub subscription: Arc<Subscription>,
+    /// The member epoch, or -2 while a static member is away.
+    pub epoch: i32,
+    /// The partitions that it is to have.
+    pub target: Partitions,
+    /// The epoch in the last request that changed it. The client has that one still, if the
+    /// response was lost.
+    pub(crate) previous_epoch: i32,
+    pub(crate) rebalance_timeout_ms: u32,
+    pub(crate) assignor: Option<Assignor>,
+    pub(crate) assigned: Held,
+    pub(crate) revoking: Held,
+    pub(crate) classic: Option<ClassicMember>,
+}
+
+/// What is kept of a member that uses the classic protocol.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ClassicMember {
+    pub(crate) session_timeout_ms: u32,
+    pub(crate) protocols: Vec<Protocol>,
+}
+
+impl Member {
+    /// Whether it uses the classic protocol.
+    pub fn is_classic(&self) -> bool {
+        self.classic.is_some()
+    }
+
+    /// The partitions that it is assigned, then those that it has yet to give up.
+    pub fn holds(&self) -> impl Iterator<Item = Partition> {
+        self.assigned.keys().chain(self.revoking.keys()).copied()
+    }
+
+    /// The epoch at which it received a partition that it holds.
+    pub(super) fn holds_since(&self, partition: &Partition) -> Option<i32> {
+        let found = self.assigned.get(partition);
+        found.or_else(|| self.revoking.get(partition)).copied()
+    }
+
+    pub(super) fn protocols(&self) -> &[Protocol] {
+        self.classic.as_ref().map_or(&[], |it| &it.protocols)
+    }
+
+    /// An upper bound of its size in the file, without partitions and subscription.
+    pub(super) fn bytes(&self) -> usize {
+        let ids = [&self.instance_id, &self.rack_id].into_iter().flatten();
+        let texts = ids.chain([&self.id, &self.client_id, &self.client_host]);
+        let protocols = self.protocols().iter();
+        let protocols = protocols.map(|it| 32 + json_len(&it.name) + it.metadata.len() * 4 / 3);
+        400 + texts
+            .map(|text| json_len(text))
+            .chain(protocols)
+            .sum::<usize>()
+    }
+}
+
+/// Partition numbers by topic name. Deleted topics are left out.
+pub(crate) fn by_name(
+    partitions: impl IntoIterator<Item = Partition>,
+    topics: &dyn Topics,
+) -> BTreeMap<Arc<str>, Vec<i32>> {
+    let named = by_topic(partitions).into_iter();
+    let named = named.filter_map(|(id, numbers)| Some((topics.name(id)?, numbers)));
+    named.collect()
+}

@@ -1,0 +1,85 @@
+//! When the targets are computed, and from what.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::assignors::Input;
+use super::{Assignor, ConsumerGroup, Member, Turn};
+use crate::machine::group::classic::Fact;
+
+impl ConsumerGroup {
+    /// Notices changes of the subscribed topics, and computes the targets if they are out of date
+    /// and the assignment interval has passed.
+    pub(super) fn update_targets(&mut self, turn: &mut Turn<'_>) {
+        let is_current = |group: &Self| group.roster.epoch == group.roster.assignment_epoch;
+        let revision = Some(turn.topics.revision());
+        if is_current(self) && self.revision != revision && self.read_topics(turn) {
+            self.raise_epoch("the subscribed topics changed", turn);
+        }
+        let interval_ms = u64::from(turn.timing.assignment_interval_ms);
+        let is_early = (self.assigned_at).is_some_and(|at| turn.now.mono_ms < at + interval_ms);
+        if !is_current(self) && !is_early {
+            self.read_topics(turn);
+            self.assign(turn);
+        }
+    }
+
+    /// Returns whether a subscribed topic appeared, went, or has more partitions.
+    fn read_topics(&mut self, turn: &Turn<'_>) -> bool {
+        self.revision = Some(turn.topics.revision());
+        let names = self
+            .subscriptions
+            .keys()
+            .flat_map(|it| self.roster.names(it));
+        let names: BTreeSet<_> = names.collect();
+        let found = names
+            .into_iter()
+            .filter_map(|it| Some((it.clone(), turn.topics.find(it)?)));
+        let topics = found.collect();
+        let has_changed = *self.roster.topics != topics;
+        if has_changed {
+            Arc::make_mut(&mut self.roster).topics = Arc::new(topics);
+        }
+        has_changed
+    }
+
+    /// The assignor that most members ask for. The broker's order decides a tie.
+    pub(super) fn preferred_assignor(&self, turn: &Turn<'_>) -> Assignor {
+        let members = self.roster.members.values();
+        let votes = |it: &Assignor| members.clone().filter(|m| m.assignor == Some(*it)).count();
+        let allowed = turn.config.assignors.iter().copied();
+        (allowed.min_by_key(|it| Reverse(votes(it)))).unwrap_or(Assignor::Uniform)
+    }
+
+    fn assign(&mut self, turn: &mut Turn<'_>) {
+        let (assignor, before) = (self.preferred_assignor(turn), self.roster.clone());
+        let mut members: Vec<&Member> = before.members.values().map(Arc::as_ref).collect();
+        // Static members come first, so that a replacement keeps its place.
+        members.sort_by_key(|it| (it.instance_id.is_none(), &it.instance_id));
+        let (mut input, mut places) = (Input::default(), BTreeMap::new());
+        for member in &members {
+            let place = places.entry(Arc::as_ptr(&member.subscription));
+            let place = place.or_insert_with(|| {
+                let names = before.names(&member.subscription);
+                input.subscription(names.filter_map(|it| before.topics.get(it).copied()))
+            });
+            input.member(*place, &member.target);
+        }
+        let targets = input.assign(assignor);
+        let roster = Arc::make_mut(&mut self.roster);
+        for (member, target) in members.iter().zip(targets) {
+            if member.target != target
+                && let Some(member) = roster.members.get_mut(&member.id)
+            {
+                Arc::make_mut(member).target = target;
+            }
+        }
+        (roster.assignor, roster.assignment_epoch) = (assignor, roster.epoch);
+        self.assigned_at = Some(turn.now.mono_ms);
+        turn.facts.push(Fact::Generation {
+            generation: roster.epoch,
+            members: members.len(),
+        });
+    }
+}

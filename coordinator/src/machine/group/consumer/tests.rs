@@ -1,0 +1,225 @@
+//! The assignors, and rules that need a clock.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+use uuid::Uuid;
+
+use super::assignors::Input;
+use super::*;
+
+/// The id and partition count of each topic.
+#[derive(Debug, Default)]
+pub(super) struct Cluster {
+    pub(super) topics: BTreeMap<Arc<str>, (Uuid, u32)>,
+    revision: u64,
+}
+
+impl Cluster {
+    /// With 0 partitions it deletes the topic.
+    pub(super) fn set(&mut self, name: &str, count: u32) {
+        self.revision += 1;
+        let old = self.topics.remove(name).filter(|it| it.1 <= count);
+        let id = old.map_or(Uuid::from_u64_pair(0, self.revision), |it| it.0);
+        self.topics
+            .extend((count > 0).then(|| (name.into(), (id, count))));
+    }
+}
+
+impl Topics for Cluster {
+    fn revision(&self) -> Revision {
+        (0, self.revision)
+    }
+
+    fn find(&self, name: &str) -> Option<(Uuid, u32)> {
+        self.topics.get(name).copied()
+    }
+
+    fn name(&self, id: Uuid) -> Option<Arc<str>> {
+        Some(self.topics.iter().find(|it| it.1.0 == id)?.0.clone())
+    }
+}
+
+pub(super) fn at(mono_ms: u64) -> Now {
+    Now {
+        mono_ms,
+        wall_ms: 0,
+    }
+}
+
+pub(super) fn seeded(cases: u32) -> ProptestConfig {
+    ProptestConfig {
+        cases,
+        rng_seed: RngSeed::Fixed(848),
+        failure_persistence: None,
+        ..ProptestConfig::default()
+    }
+}
+
+/// `wants` has a bit for each topic.
+fn assign(by: Assignor, counts: &[u32], members: &[(u8, Partitions)]) -> Vec<Partitions> {
+    let (mut input, mut places) = (Input::default(), BTreeMap::new());
+    for (wants, target) in members {
+        let topics = (0..).zip(counts).filter(|(n, _)| wants >> n & 1 == 1);
+        let topics = topics.map(|(n, count)| (Uuid::from_u128(n), *count));
+        let place = *places
+            .entry(wants)
+            .or_insert_with(|| input.subscription(topics));
+        input.member(place, target);
+    }
+    input.assign(by)
+}
+
+fn counts() -> impl Strategy<Value = Vec<u32>> {
+    prop::collection::vec(1..20_u32, 4)
+}
+
+proptest! {
+    #![proptest_config(seeded(300))]
+
+    #[test]
+    fn uniform_balances_and_moves_the_minimum(
+        counts in counts(),
+        (old, gone, new) in (1..9_usize, 0..4_usize, 0..4_usize),
+    ) {
+        let before = assign(Assignor::Uniform, &counts, &vec![(15, Partitions::new()); old]);
+        let mut members: Vec<_> = before.into_iter().skip(gone).map(|it| (15, it)).collect();
+        members.resize((members.len() + new).max(1), (15, Partitions::new()));
+        let after = assign(Assignor::Uniform, &counts, &members);
+        let total = counts.iter().sum::<u32>() as usize;
+        let (share, rest) = (total / members.len(), total % members.len());
+        prop_assert!(after.iter().all(|it| (share..=share + 1).contains(&it.len())));
+        let sizes = members.iter().map(|it| it.1.len());
+        let can_stay = sizes.clone().map(|it| it.min(share)).sum::<usize>()
+            + sizes.filter(|it| *it > share).count().min(rest);
+        let stayed = members.iter().zip(&after).map(|(old, new)| (&old.1 & new).len());
+        prop_assert_eq!(stayed.sum::<usize>(), can_stay);
+    }
+
+    #[test]
+    fn each_partition_goes_to_one_subscriber(
+        counts in counts(),
+        wants in prop::collection::vec((0..16_u8, 0..16_u8), 1..8),
+    ) {
+        let all = || 0..wants.len();
+        for by in Assignor::ALL {
+            let first: Vec<_> = wants.iter().map(|it| (it.0, Partitions::new())).collect();
+            let members = wants.iter().map(|it| it.1).zip(assign(by, &counts, &first));
+            let mut members: Vec<_> = members.collect();
+            let after = assign(by, &counts, &members);
+            for (n, count) in (0..).zip(&counts) {
+                let wanting: Vec<_> = all().filter(|it| wants[*it].1 >> n & 1 == 1).collect();
+                for partition in (0..).map(|it| (Uuid::from_u128(n), it)).take(*count as usize) {
+                    let owners = all().filter(|it| after[*it].contains(&partition));
+                    let owners: Vec<_> = owners.collect();
+                    prop_assert_eq!(owners.len(), wanting.len().min(1));
+                    prop_assert!(owners.iter().all(|it| wanting.contains(it)));
+                    let is_fair = |it: &usize| after[owners[0]].len() <= after[*it].len() + 1;
+                    prop_assert!(by == Assignor::Range || wanting.iter().all(is_fair));
+                }
+            }
+            members.iter_mut().zip(&after).for_each(|(it, target)| it.1.clone_from(target));
+            prop_assert_eq!(assign(by, &counts, &members), after);
+        }
+    }
+}
+
+#[test]
+fn range_co_partitions() {
+    let targets = assign(Assignor::Range, &[5, 5], &vec![(3, Partitions::new()); 3]);
+    let shares = targets
+        .into_iter()
+        .map(|it| by_topic(it).into_values().collect::<Vec<_>>());
+    assert_eq!(
+        shares.collect::<Vec<_>>(),
+        [vec![0, 1], vec![2, 3], vec![4]].map(|it| vec![it; 2])
+    );
+}
+
+fn join(id: &str) -> Heartbeat {
+    Heartbeat {
+        member_id: id.into(),
+        names: Some(["t".into()].into()),
+        rebalance_timeout_ms: Some(10_000),
+        owned: Some(Partitions::new()),
+        ..Heartbeat::default()
+    }
+}
+
+#[test]
+fn targets_wait_for_the_interval_and_members_poll_meanwhile() {
+    let (config, mut cluster) = (ConsumerConfig::default(), Cluster::default());
+    cluster.set("t", 2);
+    let mut group = ConsumerGroup::new(at(0));
+    let mut beat = |request: Heartbeat, ms| {
+        let beat = group
+            .heartbeat(&request, &mut Turn::new(&config, &cluster, at(ms)))
+            .unwrap();
+        (beat.epoch, beat.interval_ms, group.roster.state())
+    };
+    assert_eq!(beat(join("a"), 0), (2, 5000, "Stable"));
+    assert_eq!(beat(join("b"), 999), (2, 500, "Assigning"));
+    assert_eq!(
+        beat(
+            Heartbeat {
+                epoch: 2,
+                ..join("b")
+            },
+            1000
+        ),
+        (3, 500, "Reconciling")
+    );
+    assert_eq!(beat(join("a"), 1001), (3, 5000, "Reconciling"));
+    assert_eq!(
+        beat(
+            Heartbeat {
+                epoch: 3,
+                ..join("b")
+            },
+            1002
+        ),
+        (3, 5000, "Stable")
+    );
+    let vote = |assignor| Heartbeat {
+        epoch: 3,
+        assignor: Some(assignor),
+        ..join("b")
+    };
+    assert_eq!(beat(vote(Assignor::Uniform), 3000).0, 3);
+    assert_eq!(beat(vote(Assignor::Range), 3000).0, 4);
+}
+
+#[test]
+fn a_regex_is_resolved_again_after_a_change_or_the_refresh_interval() {
+    let (config, mut cluster) = (ConsumerConfig::default(), Cluster::default());
+    let mut group = ConsumerGroup::new(at(0));
+    let mut request = Heartbeat {
+        regex: Some("t.*".into()),
+        ..join("a")
+    };
+    let mut is_due = |cluster: &Cluster, ms| {
+        let mut turn = Turn::new(&config, cluster, at(ms));
+        let Err(ConsumerError::Unresolved(regex)) = group.heartbeat(&request, &mut turn) else {
+            return false;
+        };
+        let (revision, names) = (cluster.revision(), Arc::default());
+        request.resolved = Some(Resolved {
+            regex,
+            revision,
+            names,
+        });
+        group.heartbeat(&request, &mut turn).unwrap();
+        request.resolved.take().is_some()
+    };
+    assert_eq!(
+        [0, 599_999, 600_000].map(|ms| is_due(&cluster, ms)),
+        [true, false, true]
+    );
+    cluster.set("t", 1);
+    assert_eq!(
+        [600_999, 601_000, 603_000].map(|ms| is_due(&cluster, ms)),
+        [false, true, false]
+    );
+}

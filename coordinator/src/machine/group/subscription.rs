@@ -1,0 +1,182 @@
+//! The topics in a consumer's subscription, and the partitions in its assignment.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::{BufMut as _, Bytes};
+
+/// Most topics that are looked at: names of few bytes take far more in memory.
+const TOPICS_MAX: usize = 1 << 16;
+
+/// Adds the topics of one member's `ConsumerProtocolSubscription`; `None` if the bytes are none,
+/// or if the topics of all members are too many.
+/// What a client may claim is bounded by the bytes that are there.
+pub(super) fn topics(mut metadata: &[u8], into: &mut BTreeSet<String>) -> Option<()> {
+    read_topics(&mut metadata, into).map(drop)
+}
+
+/// Returns the version.
+fn read_topics(rest: &mut &[u8], into: &mut BTreeSet<String>) -> Option<i16> {
+    let version = i16::from_be_bytes(take(rest)?);
+    if version < 0 {
+        return None;
+    }
+    for _ in 0..u32::try_from(number(rest)?).ok()? {
+        into.insert(name(rest)?);
+        if into.len() > TOPICS_MAX {
+            return None;
+        }
+    }
+    Some(version)
+}
+
+/// Partition numbers by topic name.
+pub(super) type ByTopic = BTreeMap<String, Vec<i32>>;
+
+/// A whole `ConsumerProtocolSubscription`, without its user data.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Subscribed {
+    pub(super) topics: BTreeSet<String>,
+    pub(super) owned: ByTopic,
+    pub(super) rack: Option<String>,
+}
+
+/// `None` if the bytes are malformed.
+pub(super) fn subscribed(mut metadata: &[u8]) -> Option<Subscribed> {
+    let (rest, mut found) = (&mut metadata, Subscribed::default());
+    let version = read_topics(rest, &mut found.topics)?;
+    user_data(rest)?;
+    if version >= 1 {
+        found.owned = by_topic(rest)?;
+    }
+    if version >= 3 {
+        let _generation = number(rest)?;
+        found.rack = name(rest);
+    }
+    Some(found)
+}
+
+/// The partitions of a `ConsumerProtocolAssignment`, or `None` if it is malformed.
+pub(super) fn partitions(assignment: &[u8]) -> Option<ByTopic> {
+    by_topic(&mut assignment.get(2..)?)
+}
+
+/// The same, but also `None` if it has user data. No bytes at all are no partitions.
+pub(super) fn plain_partitions(assignment: &[u8]) -> Option<ByTopic> {
+    if assignment.is_empty() {
+        return Some(ByTopic::new());
+    }
+    let rest = &mut assignment.get(2..)?;
+    by_topic(rest).filter(|_| user_data(rest).is_some_and(<[u8]>::is_empty))
+}
+
+/// A `ConsumerProtocolAssignment` in the version of a member's subscription.
+pub(super) fn assignment(metadata: &[u8], topics: &BTreeMap<Arc<str>, Vec<i32>>) -> Bytes {
+    let version = take(&mut &*metadata).map_or(0, i16::from_be_bytes);
+    let count = |len: usize| i32::try_from(len).unwrap_or(i32::MAX);
+    let mut out = Vec::new();
+    out.put_i16(version.min(3));
+    out.put_i32(count(topics.len()));
+    for (topic, partitions) in topics {
+        out.put_i16(i16::try_from(topic.len()).unwrap_or(i16::MAX));
+        out.put_slice(topic.as_bytes());
+        out.put_i32(count(partitions.len()));
+        out.extend(partitions.iter().flat_map(|number| number.to_be_bytes()));
+    }
+    // No user data.
+    out.put_i32(-1);
+    out.into()
+}
+
+fn by_topic(rest: &mut &[u8]) -> Option<ByTopic> {
+    let topics = usize::try_from(number(rest)?).ok()?;
+    let topics = (0..topics.min(TOPICS_MAX)).map(|_| {
+        let topic = name(rest)?;
+        let partitions = (0..number(rest)?).map(|_| number(rest));
+        Some((topic, partitions.collect::<Option<_>>()?))
+    });
+    topics.collect()
+}
+
+fn user_data<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = usize::try_from(number(rest)?).unwrap_or(0);
+    rest.split_off(..length)
+}
+
+fn number(rest: &mut &[u8]) -> Option<i32> {
+    take(rest).map(i32::from_be_bytes)
+}
+
+fn name(rest: &mut &[u8]) -> Option<String> {
+    let length = usize::try_from(i16::from_be_bytes(take(rest)?)).ok()?;
+    Some(
+        std::str::from_utf8(rest.split_off(..length)?)
+            .ok()?
+            .to_owned(),
+    )
+}
+
+fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
+    let (head, after) = rest.split_first_chunk::<N>()?;
+    *rest = after;
+    Some(*head)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(metadata: &[u8]) -> Option<Vec<String>> {
+        let mut found = BTreeSet::new();
+        topics(metadata, &mut found)?;
+        Some(found.into_iter().collect())
+    }
+
+    #[test]
+    fn an_assignment_is_bounded_by_its_bytes() {
+        let whole = b"\0\0\0\0\0\x01\0\x01t\0\0\0\x02\0\0\0\x03\0\0\0\x05";
+        assert_eq!(
+            partitions(whole),
+            Some([("t".to_owned(), vec![3, 5])].into())
+        );
+        assert!((0..whole.len()).all(|len| partitions(&whole[..len]).is_none()));
+        assert_eq!(partitions(b"\0\0\0\0\0\x01\0\x01t\x7f\xff\xff\xff"), None);
+    }
+
+    #[test]
+    fn too_many_topics_are_as_unknown() {
+        let names = |count: u32| {
+            let mut metadata = b"\0\0".to_vec();
+            metadata.extend(count.to_be_bytes());
+            for name in 0..count {
+                metadata.extend(b"\0\x08");
+                metadata.extend(format!("{name:08x}").as_bytes());
+            }
+            metadata
+        };
+        assert_eq!(
+            parse(&names(65_536)).map(|topics| topics.len()),
+            Some(65_536)
+        );
+        assert_eq!(parse(&names(65_537)), None);
+    }
+
+    #[test]
+    fn topics_are_read_and_nonsense_is_refused() {
+        let good = b"\0\x01\0\0\0\x02\0\x01t\0\x02uv\xff\xff\xff\xff";
+        assert_eq!(parse(good), Some(vec!["t".into(), "uv".into()]));
+        assert_eq!(parse(b"\0\0\0\0\0\0"), Some(vec![]));
+        for bad in [
+            &b""[..],
+            b"\0",
+            b"\xff\xff\0\0\0\0",
+            b"\0\0\xff\xff\xff\xff",
+            b"\0\0\x7f\xff\xff\xff",
+            b"\0\0\0\0\0\x01\x7f\xfft",
+            b"\0\0\0\0\0\x01\xff\xfft",
+            b"\0\0\0\0\0\x01\0\x01\xff",
+        ] {
+            assert_eq!(parse(bad), None, "{bad:?}");
+        }
+    }
+}
