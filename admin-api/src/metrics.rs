@@ -242,7 +242,7 @@ impl Gauges {
             ("kafka_consumergroup_members", "Members of a group"),
             groups
                 .iter()
-                .map(|it| (label("consumergroup", &it.id), it.described.members.len())),
+                .map(|it| (label("consumergroup", &it.id), it.member_count())),
         );
     }
 }

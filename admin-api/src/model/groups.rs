@@ -96,6 +96,9 @@ pub(crate) struct GroupSummary {
     pub(crate) group: String,
     /// Id of the coordinating broker.
     pub(crate) coordinator: i32,
+    /// `classic`, or `consumer` for the protocol of KIP-848.
+    #[serde(rename = "type")]
+    pub(crate) group_type: String,
     /// Kafka's state name, such as `Stable` or `Empty`.
     pub(crate) state: String,
     /// `consumer`, `connect`, or empty if the group never had a member.
@@ -145,8 +148,17 @@ pub(crate) struct GroupMember {
     pub(crate) client_id: String,
     /// The client's host.
     pub(crate) host: String,
-    /// The partitions assigned to a consumer.
+    /// The partitions assigned to a consumer, including those that it has yet to give up.
     pub(crate) assignment: Vec<TopicPartitions>,
+    /// The member's own protocol: `classic` or `consumer`.
+    #[serde(rename = "type")]
+    pub(crate) member_type: String,
+    /// In a group of type `consumer`, the member epoch. It is -2 while a static member is away.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) member_epoch: Option<i32>,
+    /// In a group of type `consumer`, the partitions that the member is to have.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) target_assignment: Option<Vec<TopicPartitions>>,
 }
 
 /// A consumer group and its members.
@@ -157,9 +169,15 @@ pub(crate) struct GroupDetail {
     pub(crate) source: Source,
     #[serde(flatten)]
     pub(crate) summary: GroupSummary,
-    /// The assignor of a stable group, such as `range`.
+    /// The assignor, such as `range`. A classic group has one only while it is stable.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) protocol: Option<String>,
+    /// In a group of type `consumer`, the group epoch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) group_epoch: Option<i32>,
+    /// The group epoch that the target assignments were computed for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) assignment_epoch: Option<i32>,
     /// The members. At most 1,000 are listed.
     pub(crate) members: Vec<GroupMember>,
 }

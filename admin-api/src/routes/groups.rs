@@ -8,7 +8,10 @@ use axum::extract::State;
 use axum::http::Uri;
 use axum::response::Response;
 use coordinator::machine::group::classic::{Described, DescribedMember};
+use coordinator::machine::group::consumer::{Member, Roster};
 use coordinator::machine::group::offsets::OffsetTable;
+use coordinator::machine::group::{GroupError, GroupType};
+use coordinator::service::groups::Groups;
 use serde::{Deserialize, Serialize};
 
 use super::Answer;
@@ -28,20 +31,34 @@ const TOPICS_MAX: usize = 100;
 /// A group that this broker coordinates.
 pub(crate) struct Group {
     pub(crate) id: String,
-    pub(crate) described: Described,
+    membership: Membership,
     table: Arc<OffsetTable>,
+}
+
+enum Membership {
+    Classic(Described),
+    Consumer(Arc<Roster>, Groups),
+}
+
+impl Membership {
+    fn read(groups: &Groups, id: &str) -> Result<Option<Self>, GroupError> {
+        match groups.roster(id)? {
+            Some(roster) => Ok(Some(Self::Consumer(roster, groups.clone()))),
+            None => Ok(groups.describe(id)?.map(Self::Classic)),
+        }
+    }
 }
 
 impl Group {
     fn read(app: &App, id: &str) -> Result<Self, Problem> {
-        let described = app.txns.data().groups().map(|groups| groups.describe(id));
-        let described = described.transpose().map_err(Problem::group)?.flatten();
-        let both = described.zip(app.txns.group(id).map_err(Problem::group)?);
+        let found = app.txns.data().groups().map(|it| Membership::read(it, id));
+        let found = found.transpose().map_err(Problem::group)?.flatten();
+        let both = found.zip(app.txns.group(id).map_err(Problem::group)?);
         let missing = || Problem::no_such(format!("group {id:?} does not exist"));
-        let (described, table) = both.ok_or_else(missing)?;
+        let (membership, table) = both.ok_or_else(missing)?;
         Ok(Self {
             id: id.to_owned(),
-            described,
+            membership,
             table,
         })
     }
@@ -82,11 +99,35 @@ impl Group {
         self.table.committed().keys().map(ToString::to_string)
     }
 
-    fn assignment(&self, member: &DescribedMember) -> BTreeMap<String, Vec<i32>> {
-        match self.described.protocol_type.as_deref() {
-            Some("consumer") => member.partitions(),
-            _ => BTreeMap::new(),
+    pub(crate) fn member_count(&self) -> usize {
+        match &self.membership {
+            Membership::Classic(it) => it.members.len(),
+            Membership::Consumer(it, _) => it.members.len(),
         }
+    }
+
+    fn members(&self) -> Box<dyn Iterator<Item = GroupMember> + '_> {
+        match &self.membership {
+            Membership::Classic(group) => {
+                let consumes = group.protocol_type.as_deref() == Some("consumer");
+                Box::new(
+                    group
+                        .members
+                        .iter()
+                        .map(move |it| classic_member(it, consumes)),
+                )
+            }
+            Membership::Consumer(roster, groups) => Box::new(
+                roster
+                    .members
+                    .values()
+                    .map(|it| consumer_member(it, groups)),
+            ),
+        }
+    }
+
+    fn assigned(&self) -> impl Iterator<Item = TopicPartitions> {
+        self.members().flat_map(|it| it.assignment)
     }
 
     fn summary(&self, app: &App, ends: &Ends) -> GroupSummary {
@@ -97,13 +138,21 @@ impl Group {
                 Some(sum.saturating_add(lag(offset, end(ends.get(topic, n)?))))
             })
         };
-        let protocol_type = self.described.protocol_type.as_deref();
+        let (group_type, state, protocol_type) = match &self.membership {
+            Membership::Classic(it) => (
+                GroupType::Classic,
+                it.state.name(),
+                it.protocol_type.as_deref(),
+            ),
+            Membership::Consumer(it, _) => (GroupType::Consumer, it.state(), Some("consumer")),
+        };
         GroupSummary {
             group: self.id.clone(),
             coordinator: app.txns.broker(),
-            state: self.described.state.name().to_owned(),
+            group_type: group_type.name().to_owned(),
+            state: state.to_owned(),
             protocol_type: protocol_type.unwrap_or_default().to_owned(),
-            member_count: self.described.members.len(),
+            member_count: self.member_count(),
             topics: self.topics().take(TOPICS_MAX).collect(),
             lag: sum(|it| it.high_watermark),
             lag_to_last_stable: sum(|it| it.last_stable_offset),
@@ -112,9 +161,52 @@ impl Group {
     }
 
     fn reads(&self, topic: &str) -> bool {
-        let is_assigned = |it| self.assignment(it).contains_key(topic);
-        self.table.committed().contains_key(topic) || self.described.members.iter().any(is_assigned)
+        self.table.committed().contains_key(topic) || self.assigned().any(|it| it.topic == topic)
     }
+}
+
+fn classic_member(member: &DescribedMember, consumes: bool) -> GroupMember {
+    GroupMember {
+        member_id: member.member_id.as_str().to_owned(),
+        instance_id: member.instance_id.as_deref().map(str::to_owned),
+        client_id: member.client_id.to_string(),
+        host: member.client_host.trim_start_matches('/').to_owned(),
+        assignment: by_topic(if consumes {
+            member.partitions()
+        } else {
+            BTreeMap::new()
+        }),
+        member_type: GroupType::Classic.name().to_owned(),
+        member_epoch: None,
+        target_assignment: None,
+    }
+}
+
+fn consumer_member(member: &Member, groups: &Groups) -> GroupMember {
+    let member_type = if member.is_classic() {
+        GroupType::Classic
+    } else {
+        GroupType::Consumer
+    };
+    GroupMember {
+        member_id: member.id.to_string(),
+        instance_id: member.instance_id.as_deref().map(str::to_owned),
+        client_id: member.client_id.to_string(),
+        host: member.client_host.trim_start_matches('/').to_owned(),
+        assignment: by_topic(groups.by_name(member.holds().collect::<BTreeSet<_>>())),
+        member_type: member_type.name().to_owned(),
+        member_epoch: Some(member.epoch),
+        target_assignment: Some(by_topic(groups.by_name(member.target.iter().copied()))),
+    }
+}
+
+fn by_topic(topics: BTreeMap<impl ToString, Vec<i32>>) -> Vec<TopicPartitions> {
+    let topics = topics
+        .into_iter()
+        .map(|(topic, partitions)| (topic.to_string(), partitions));
+    topics
+        .map(|(topic, partitions)| TopicPartitions { topic, partitions })
+        .collect()
 }
 
 /// A group that consumes some of the wanted partitions.
@@ -137,8 +229,7 @@ pub(crate) fn readers(
                 (offsets.entry(topic.to_owned()).or_default()).insert(partition, offset);
             }
         };
-        let members = &group.described.members;
-        for (topic, partitions) in members.iter().flat_map(|it| group.assignment(it)) {
+        for TopicPartitions { topic, partitions } in group.assigned() {
             for n in partitions {
                 note(&topic, n, -1);
             }
@@ -146,7 +237,7 @@ pub(crate) fn readers(
         (group.committed()).for_each(|(topic, n, offset)| note(topic, n, offset));
         (!offsets.is_empty()).then(|| Reader {
             group: group.id.clone(),
-            members: members.len(),
+            members: group.member_count(),
             offsets,
         })
     };
@@ -234,23 +325,17 @@ pub(crate) async fn one(
     let group = Group::read(&app, &id)?;
     let ends = Ends::of(&app, group.topics().collect()).await?;
     app.beside(move |app| {
-        let members = group.described.members.iter().take(MEMBERS_MAX).map(|it| {
-            let assignment = group.assignment(it).into_iter();
-            let assignment =
-                assignment.map(|(topic, partitions)| TopicPartitions { topic, partitions });
-            GroupMember {
-                member_id: it.member_id.as_str().to_owned(),
-                instance_id: it.instance_id.as_deref().map(str::to_owned),
-                client_id: it.client_id.to_string(),
-                host: it.client_host.trim_start_matches('/').to_owned(),
-                assignment: assignment.collect(),
-            }
-        });
+        let (protocol, roster) = match &group.membership {
+            Membership::Classic(it) => (it.protocol_name.as_deref(), None),
+            Membership::Consumer(it, _) => (Some(it.assignor.name()), Some(it)),
+        };
         Json(GroupDetail {
             source: Source::owner(&*app.txns),
             summary: group.summary(app, &ends),
-            protocol: group.described.protocol_name.as_deref().map(str::to_owned),
-            members: members.collect(),
+            protocol: protocol.map(str::to_owned),
+            group_epoch: roster.map(|it| it.epoch),
+            assignment_epoch: roster.map(|it| it.assignment_epoch),
+            members: group.members().take(MEMBERS_MAX).collect(),
         })
     })
     .await

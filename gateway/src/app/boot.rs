@@ -39,6 +39,7 @@ use crate::broker::{
     report_opened,
 };
 pub use crate::config::StoreKind;
+use crate::config::groups;
 use crate::protocol::features::{TRANSACTION_VERSION, transaction_version};
 
 /// How long a broker that stops waits for the files of its transaction slots.
@@ -213,7 +214,9 @@ impl Running {
     ) -> Self {
         let block_file = Arc::new(node.block_file());
         let routing = Arc::new(node.clone());
-        let groups = Groups::start(&env, config.broker.groups.clone(), routing);
+        // `Config::new` has checked the settings.
+        let consumers = groups::consumer(&config.broker.settings).unwrap_or_default();
+        let groups = Groups::start_with(&env, config.broker.groups.clone(), consumers, routing);
         let files: Arc<dyn GroupFiles> = node.group_files();
         let (view, slots) = (node.watch_view(), node.group_slots());
         let offsets = Offsets::start(&env, &groups, &files, view, slots);

@@ -7,11 +7,11 @@ use store_adapter::compression::Compression;
 use uuid::Uuid;
 
 use super::{Broker, BrokerConfig, CatalogueTopic, TopicError};
-use crate::config::mirror;
 use crate::config::topic_config::keys::{find, find_dynamic};
 use crate::config::topic_config::{self, Applied};
+use crate::config::{groups, mirror};
 use crate::partition::validate::TopicRules;
-use crate::protocol::features::{Features, transaction_version};
+use crate::protocol::features::{Features, group_version, transaction_version};
 
 /// What topics have that set nothing of their own.
 #[derive(Debug, Default)]
@@ -161,7 +161,16 @@ impl Broker {
 
     /// The features that the cluster offers, and their levels.
     pub fn features(&self) -> Features {
-        Features::of(&self.catalogue.features())
+        let group_max = groups::version_max(&self.config.settings);
+        Features::within(&self.catalogue.features(), group_max)
+    }
+
+    /// Whether the consumer group protocol is on.
+    pub(crate) fn has_consumer_groups(&self) -> bool {
+        group_version(
+            &self.catalogue.features(),
+            groups::version_max(&self.config.settings),
+        ) > 0
     }
 
     /// Finalizes levels of features, which were checked. They are durable and in force when it

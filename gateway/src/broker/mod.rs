@@ -7,6 +7,7 @@ mod catalogue;
 mod compaction;
 mod error;
 pub mod fetch_session;
+mod group_configs;
 mod hosted;
 pub(crate) mod link;
 mod measure;

@@ -31,7 +31,10 @@ pub(super) const FAMILIES: &[(&str, &str)] = &[
         "only message format v2 is supported",
     ),
     ("log.message.format.", "only message format v2 is supported"),
-    ("group.", "only the classic group protocol is supported"),
+    (
+        "group.",
+        "share and streams groups are not supported, and the group coordinator needs no tuning",
+    ),
     (
         "offsets.",
         "committed offsets are stored in files, not in a topic",

@@ -8,6 +8,7 @@
 mod cluster;
 mod compaction;
 pub mod docs;
+pub(crate) mod groups;
 mod ignored;
 pub mod keys;
 mod listeners;
@@ -30,8 +31,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator::machine::group::classic::ClassicConfig;
-use coordinator::service::groups::{GroupConfig, OffsetConfig};
 use coordinator::service::txns::TxnConfig;
 use store_adapter::ids::BrokerId;
 use store_adapter::journal::FlushPolicy;
@@ -167,7 +166,12 @@ impl Config {
                 _ => LogFormat::Auto,
             },
             log_filter: settings.get("logging.filter").value,
-            warnings: [settings.warnings(), &security.warnings].concat(),
+            warnings: [
+                settings.warnings(),
+                &security.warnings,
+                &groups::warnings(settings),
+            ]
+            .concat(),
         })
     }
 
@@ -256,7 +260,7 @@ fn broker(settings: &Settings, log_dir: String) -> Result<BrokerConfig, ConfigEr
         )?,
         txn_reconcile_interval: interval(settings, "transaction.reconcile.interval.ms")?,
         txn_poll_interval: interval(settings, "transaction.poll.interval.ms")?,
-        groups: groups(settings)?,
+        groups: groups::groups(settings)?,
     })
 }
 
@@ -268,33 +272,6 @@ fn never(settings: &Settings, key: &str) -> Result<Duration, ConfigError> {
 
 fn interval(settings: &Settings, key: &str) -> Result<Duration, ConfigError> {
     settings.number(key).map(Duration::from_millis)
-}
-
-fn groups(settings: &Settings) -> Result<GroupConfig, ConfigError> {
-    let min_session_timeout_ms = settings.number("group.min.session.timeout.ms")?;
-    let max_session_timeout_ms = settings.number("group.max.session.timeout.ms")?;
-    if min_session_timeout_ms > max_session_timeout_ms {
-        let allowed = "at least group.min.session.timeout.ms";
-        return Err(settings.refuse("group.max.session.timeout.ms", allowed));
-    }
-    Ok(GroupConfig {
-        classic: ClassicConfig {
-            initial_rebalance_delay_ms: settings.number("group.initial.rebalance.delay.ms")?,
-            min_session_timeout_ms,
-            max_session_timeout_ms,
-            max_size: settings.number("group.max.size")?,
-            ..ClassicConfig::default()
-        },
-        offsets: OffsetConfig {
-            metadata_max_bytes: settings.number("offset.metadata.max.bytes")?,
-            retention_ms: settings.number::<i64>("offsets.retention.minutes")? * 60_000,
-            retention_check_interval: Duration::from_millis(
-                settings.number("offsets.retention.check.interval.ms")?,
-            ),
-            producer_id_expiration_ms: settings.number("producer.id.expiration.ms")?,
-        },
-        ..GroupConfig::default()
-    })
 }
 
 /// What clients are told of where the records are.

@@ -1,7 +1,8 @@
 //! DescribeConfigs (key 32), versions 1 to 4. v1 synonyms; v3 types and documentation.
 //!
 //! Topics show every config that Kafka lists. The broker shows its own table of keys, and Kafka's
-//! keys that have no effect here. Loggers, client metrics and groups have no configs.
+//! keys that have no effect here. Groups show the configs of the consumer protocol. Loggers and
+//! client metrics have no configs.
 //!
 //! Difference from Kafka: a resource that is named twice is answered once.
 
@@ -9,6 +10,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use coordinator::machine::group::consumer::Timing;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::{
@@ -20,6 +22,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::shared::config_resource::{self, Refusal, Resource};
 use super::{bounded, text};
 use crate::broker::Broker;
+use crate::config::groups;
 use crate::config::keys::kafka::{self, KAFKA_KEYS, KafkaKey};
 use crate::config::keys::{self, Effect, Key, Kind, ranges};
 use crate::config::mirror::is_mirror_config;
@@ -36,6 +39,7 @@ enum Source {
     EveryBroker = 3,
     StaticBroker = 4,
     Default = 5,
+    Group = 8,
 }
 
 /// What the client wants to know beside values.
@@ -152,6 +156,11 @@ fn describe(broker: &Broker, asked: &Asked) -> Result<Vec<Described>, Refusal> {
                 .map(|key| of_topic(broker, &topic.configs, key))
                 .collect())
         }
+        Resource::Group(group) => {
+            let set = broker.group_configs(&group);
+            let one = |name| of_group(broker, name, set.get(name));
+            Ok(Timing::CONFIGS.into_iter().filter_map(one).collect())
+        }
         Resource::EveryBroker => {
             let configs = broker.broker_configs();
             let set = configs.get("").into_iter().flatten();
@@ -208,6 +217,15 @@ fn of_topic(broker: &Broker, configs: &BTreeMap<String, String>, key: &TopicKey)
         values,
         bare_default: key.broker.is_none(),
     }
+}
+
+fn of_group(broker: &Broker, name: &'static str, set: Option<&String>) -> Option<Described> {
+    let [default, ..] = groups::broker_keys(name);
+    let mut described = of_broker(broker, name, keys::find(&default)?);
+    let set = set.map(|value| (name.into(), value.clone(), Source::Group));
+    described.values.splice(..0, set);
+    described.read_only = false;
+    Some(described)
 }
 
 /// What was given of the broker, what is in force first.
@@ -328,6 +346,7 @@ impl Source {
             Self::EveryBroker => 3,
             Self::StaticBroker => 4,
             Self::Default => 5,
+            Self::Group => 8,
         }
     }
 }

@@ -11,14 +11,11 @@ use coordinator::machine::group::classic::{Described, DescribedMember};
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use kafka_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse, GroupId};
 
+use super::shared::operations;
 use super::{bounded, text};
 use crate::broker::Broker;
 use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
-
-/// Everything that can be done with a group, as bits of Kafka's operation codes: READ 3, DELETE 6,
-/// DESCRIBE 8, DESCRIBE_CONFIGS 10, ALTER_CONFIGS 11.
-const EVERY_OPERATION: i32 = 1 << 3 | 1 << 6 | 1 << 8 | 1 << 10 | 1 << 11;
 
 pub(crate) fn handle(
     broker: &Arc<Broker>,
@@ -46,7 +43,7 @@ fn one(broker: &Broker, group: &GroupId, version: i16, operations: bool) -> Desc
     };
     described.group_id = group.clone();
     if operations && described.error_code == 0 {
-        described.authorized_operations = EVERY_OPERATION;
+        described.authorized_operations = operations::GROUP;
     }
     described
 }

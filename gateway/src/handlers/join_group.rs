@@ -46,15 +46,11 @@ pub(crate) fn handle(
 
 fn join(context: &RequestContext, request: &JoinGroupRequest) -> Join {
     let session_timeout_ms = u32::try_from(request.session_timeout_ms).unwrap_or(0);
-    let peer = context.connection.peer;
     Join {
         member_id: shared_text(&request.member_id),
         instance_id: request.group_instance_id.as_ref().map(shared_text),
         client_id: context.client_id.as_deref().unwrap_or_default().into(),
-        client_host: peer
-            .map(|peer| format!("/{}", peer.ip().to_canonical()))
-            .unwrap_or_default()
-            .into(),
+        client_host: client_host(context),
         session_timeout_ms,
         rebalance_timeout_ms: match context.version {
             0 => session_timeout_ms,
@@ -66,6 +62,14 @@ fn join(context: &RequestContext, request: &JoinGroupRequest) -> Join {
         supports_skip_assignment: context.version >= 9,
         reason: request.reason.as_ref().map(shared_text),
     }
+}
+
+/// The client's address as Kafka writes it.
+pub(super) fn client_host(context: &RequestContext) -> Arc<str> {
+    let peer = context.connection.peer;
+    (peer.map(|peer| format!("/{}", peer.ip().to_canonical())))
+        .unwrap_or_default()
+        .into()
 }
 
 /// Copied: what is kept must not hold the frame that it came in.

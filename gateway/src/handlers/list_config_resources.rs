@@ -50,6 +50,10 @@ fn resources(broker: &Broker, types: &[i8]) -> Vec<ConfigResource> {
     {
         resources.push(resource(kind, text(&broker.id().0.to_string())));
     }
+    if types.contains(&GROUP) {
+        let groups = broker.configured_groups();
+        resources.extend(groups.iter().map(|group| resource(GROUP, text(group))));
+    }
     if types.contains(&TOPIC) {
         let topics = broker.topics();
         resources.extend(

@@ -7,7 +7,8 @@ mod add_partitions_to_txn;
 mod alter_configs;
 mod alter_partition_reassignments;
 pub mod api_versions;
-mod consumer_groups;
+mod consumer_group_describe;
+mod consumer_group_heartbeat;
 mod create_partitions;
 mod create_topics;
 mod delete_groups;
@@ -117,8 +118,12 @@ async fn handle(
         ApiRequest::LeaveGroup(request) => leave_group::handle(broker, context, &request),
         ApiRequest::SyncGroup(request) => sync_group::handle(broker, context, &request),
         ApiRequest::DescribeGroups(request) => describe_groups::handle(broker, context, *request),
-        ApiRequest::ConsumerGroupHeartbeat(_) => consumer_groups::heartbeat(),
-        ApiRequest::ConsumerGroupDescribe(request) => consumer_groups::describe(*request),
+        ApiRequest::ConsumerGroupHeartbeat(request) => {
+            consumer_group_heartbeat::handle(broker, context, &request).await
+        }
+        ApiRequest::ConsumerGroupDescribe(request) => {
+            consumer_group_describe::handle(broker, context, *request)
+        }
         ApiRequest::ListGroups(request) => list_groups::handle(broker, context, *request),
         ApiRequest::ApiVersions(request) => {
             let response = api_versions::answer(context, &request, &broker.features());

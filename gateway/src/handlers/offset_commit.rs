@@ -1,5 +1,5 @@
 //! OffsetCommit (key 8), versions 2 to 9. v5 retention is the broker's; v6 leader epochs; v7 static
-//! members.
+//! members; v9 member epochs.
 //!
 //! The first stage orders the commit behind those before it; it is answered when the file of the
 //! group is fsynced. Metadata that is too long fails its partition alone (12), as does a partition
@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use coordinator::machine::group::GroupError;
 use coordinator::machine::group::classic::Caller;
+use coordinator::machine::group::consumer::ConsumerError;
 use coordinator::machine::group::offsets::NewOffset;
 use coordinator::service::groups::{OffsetCommit, Pending};
 use kafka_protocol::error::ResponseError;
@@ -43,7 +44,7 @@ pub(crate) fn handle(
             let failed = pending.durable().await.err();
             answer(outcomes, failed.map(error_code::group))
         })),
-        Err(error) => Staged::Now(answer(outcomes, Some(error_code::group(error)))),
+        Err(error) => Staged::Now(answer(outcomes, Some(error_code::consumer(&error)))),
     }
 }
 
@@ -52,7 +53,7 @@ fn commit(
     version: i16,
     request: &OffsetCommitRequest,
     offsets: Vec<NewOffset>,
-) -> Result<Pending, GroupError> {
+) -> Result<Pending, ConsumerError> {
     let retention = request.retention_time_ms;
     let commit = OffsetCommit {
         caller: Caller {
@@ -68,7 +69,9 @@ fn commit(
             GroupError::IllegalGeneration
         },
     };
-    broker.offsets().commit(&request.group_id, commit)
+    broker
+        .offsets()
+        .commit_by_epoch(&request.group_id, commit, version >= 9)
 }
 
 fn asked(asked: &OffsetCommitRequestPartition) -> Asked<'_> {

@@ -1,5 +1,5 @@
 //! OffsetFetch (key 9), versions 1 to 9. v2 all partitions and an error for the group; v5 leader
-//! epochs; v7 stable offsets only; v8 several groups.
+//! epochs; v7 stable offsets only; v8 several groups; v9 member epochs.
 //!
 //! A group or partition without an offset is no error: -1. A partition of an open transaction is 88
 //! for clients that want stable offsets. A group that can't be read is 14, which every client
@@ -27,6 +27,11 @@ use super::{in_turn, shared_text, text};
 use crate::broker::Broker;
 use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+
+/// The offset of an unstable partition from v8 on. If librdkafka's assignment changes while it
+/// retries, it takes Kafka's -1 for "none", applies `auto.offset.reset`, and so repeats or skips
+/// records. This is its own value for "fetch the committed offset". Others go by the error code.
+const ASK_AGAIN: i64 = -1000;
 
 /// What the answer says of one partition: offset, leader epoch, metadata, code.
 type Shown = (i64, i32, StrBytes, i16);
@@ -157,6 +162,15 @@ fn one_of_many(
         require_stable,
     );
     let response = OffsetFetchResponseGroup::default().with_group_id(group.group_id.clone());
+    // Tools name no member.
+    let member = group.member_id.as_deref().unwrap_or_default();
+    if fetched.is_ok()
+        && (!member.is_empty() || group.member_epoch >= 0)
+        && let Err(error) =
+            (broker.groups()).check_fetch(&group.group_id, member, group.member_epoch)
+    {
+        return response.with_error_code(error_code::consumer(&error).code());
+    }
     match fetched {
         Ok(topics) => response.with_topics(topics.iter().map(topic_of_many).collect()),
         Err(error) => response.with_error_code(code(error)),
@@ -166,9 +180,10 @@ fn one_of_many(
 fn topic_of_many(topic: &FetchedTopic) -> OffsetFetchResponseTopics {
     let partitions = topic.partitions.iter().map(|(index, fetched)| {
         let (offset, leader_epoch, metadata, code) = shown(fetched);
+        let is_unstable = *fetched == FetchedOffset::Unstable;
         OffsetFetchResponsePartitions::default()
             .with_partition_index(*index)
-            .with_committed_offset(offset)
+            .with_committed_offset(if is_unstable { ASK_AGAIN } else { offset })
             .with_committed_leader_epoch(leader_epoch)
             .with_metadata(Some(metadata))
             .with_error_code(code)

@@ -25,6 +25,7 @@ pub(super) const REJECTABLE: &[ApiKey] = &[
     ApiKey::SyncGroup,
     ApiKey::Heartbeat,
     ApiKey::LeaveGroup,
+    ApiKey::ConsumerGroupHeartbeat,
 ];
 
 /// A response of an API, whose body is filled in by a block.
@@ -101,6 +102,9 @@ pub(super) fn reject(
         ApiRequest::SyncGroup(_) => response!(SyncGroup, |it| it.error_code = code),
         ApiRequest::Heartbeat(_) => response!(Heartbeat, |it| it.error_code = code),
         ApiRequest::LeaveGroup(_) => response!(LeaveGroup, |it| it.error_code = code),
+        ApiRequest::ConsumerGroupHeartbeat(_) => {
+            response!(ConsumerGroupHeartbeat, |it| it.error_code = code)
+        }
         _ => return Err(CloseReason::Internal),
     };
     Ok(Ordered::new(

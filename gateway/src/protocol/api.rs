@@ -327,8 +327,8 @@ macro_rules! api_list {
                 "Reports the controller as the only voter.";
             UpdateFeatures, 57, 0..=2, 0,
                 kp::UpdateFeaturesRequest, kp::UpdateFeaturesResponse,
-                "Supports `transaction.version` 0 to 2 and `group.version` 0. Changes are durable \
-                 and in effect before the response.";
+                "Supports `transaction.version` 0 to 2 and `group.version` 0 to 1. Changes are \
+                 durable and in effect before the response.";
             DescribeCluster, 60, 0..=2, 0,
                 kp::DescribeClusterRequest, kp::DescribeClusterResponse,
                 "Reports one broker, which is also the controller.";
@@ -345,15 +345,15 @@ macro_rules! api_list {
                  (KIP-1152).";
             ConsumerGroupHeartbeat, 68, 0..=1, 0,
                 kp::ConsumerGroupHeartbeatRequest, kp::ConsumerGroupHeartbeatResponse,
-                "Returns UNSUPPORTED_VERSION (35): `group.version` is 0, so only classic groups \
-                 are supported.";
+                "The consumer group protocol (KIP-848), with the `uniform` and `range` assignors. \
+                 Changes are durable before the response.";
             ConsumerGroupDescribe, 69, 0..=1, 0,
                 kp::ConsumerGroupDescribeRequest, kp::ConsumerGroupDescribeResponse,
-                "Returns UNSUPPORTED_VERSION (35) for each group; clients then fall back to \
+                "Returns GROUP_ID_NOT_FOUND (69) for a classic group; clients then send \
                  DescribeGroups.";
             ListConfigResources, 74, 0..=1, 0,
                 kp::ListConfigResourcesRequest, Wide<kp::ListConfigResourcesResponse>,
-                "Lists topics, this broker and its loggers.";
+                "Lists topics, groups that have configs, this broker and its loggers.";
             DescribeTopicPartitions, 75, 0..=0, 0,
                 kp::DescribeTopicPartitionsRequest, Wide<kp::DescribeTopicPartitionsResponse>,
                 "Returns at most 2,000 partitions per page.";

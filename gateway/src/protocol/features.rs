@@ -6,7 +6,7 @@ use coordinator::service::cluster::FinalizedFeatures;
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 /// Its highest level.
 pub const TRANSACTION_VERSION_MAX: i16 = 2;
-/// The protocol of groups: from 1 on there are those of KIP-848, which are not here.
+/// At level 1 there are consumer groups (KIP-848).
 const GROUP_VERSION: &str = "group.version";
 
 /// One feature (KIP-584).
@@ -34,13 +34,18 @@ pub struct Features {
 impl Features {
     /// The features of this version at the levels that the cluster has finalized.
     pub fn of(finalized: &FinalizedFeatures) -> Self {
+        Self::within(finalized, 1)
+    }
+
+    /// The same for a broker whose settings limit `group.version`.
+    pub(crate) fn within(finalized: &FinalizedFeatures, group_max: i16) -> Self {
         Self {
             table: vec![
                 Feature {
                     name: GROUP_VERSION,
                     min: 0,
-                    max: 0,
-                    finalized: 0,
+                    max: group_max,
+                    finalized: group_version(finalized, group_max),
                 },
                 Feature {
                     name: TRANSACTION_VERSION,
@@ -52,6 +57,11 @@ impl Features {
             epoch: finalized.epoch,
         }
     }
+}
+
+/// The level of `group.version`: the highest, unless the cluster has finalized a lower one.
+pub(crate) fn group_version(finalized: &FinalizedFeatures, max: i16) -> i16 {
+    (finalized.levels.get(GROUP_VERSION)).map_or(max, |level| max.min(*level))
 }
 
 /// The level of `transaction.version`, 0 to 2. A newer software may have left a higher one.
@@ -75,7 +85,7 @@ mod tests {
             let features = Features::of(&finalized);
             let levels = features.table.iter();
             let levels: Vec<_> = levels.map(|row| (row.name, row.finalized)).collect();
-            let expected = [("group.version", 0), ("transaction.version", known)];
+            let expected = [("group.version", 1), ("transaction.version", known)];
             assert_eq!((levels, features.epoch), (expected.to_vec(), 5));
         }
     }

@@ -19,7 +19,7 @@ var dice = rand.New(rand.NewPCG(1, 1))
 // pipe moves records from topic to topic in transactions, with the offsets, until standard input
 // ends; see ../README.md.
 func pipe(bootstrap, source, group, target, transactionalID string) error {
-	session, err := kgo.NewGroupTransactSession(
+	options := []kgo.Opt{
 		kgo.SeedBrokers(bootstrap),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }),
 		kgo.MetadataMinAge(50*time.Millisecond),
@@ -33,7 +33,11 @@ func pipe(bootstrap, source, group, target, transactionalID string) error {
 		kgo.RequireStableFetchOffsets(),
 		kgo.SessionTimeout(6*time.Second),
 		kgo.HeartbeatInterval(200*time.Millisecond),
-	)
+	}
+	if os.Getenv("FENCEPOST_PIPES_PROTOCOL") == "consumer" {
+		options = append(options, kgo.ServerSideBalancer())
+	}
+	session, err := kgo.NewGroupTransactSession(options...)
 	if err != nil {
 		return err
 	}

@@ -89,8 +89,12 @@ public final class Pipe {
     private static KafkaConsumer<byte[], byte[]> consumer(String[] args) {
         Properties properties = common(args[0]);
         properties.put("group.id", args[2]);
-        properties.put("session.timeout.ms", "6000");
-        properties.put("heartbeat.interval.ms", "200");
+        String protocol = System.getenv().getOrDefault("FENCEPOST_PIPES_PROTOCOL", "classic");
+        properties.put("group.protocol", protocol);
+        if (protocol.equals("classic")) {
+            properties.put("session.timeout.ms", "6000");
+            properties.put("heartbeat.interval.ms", "200");
+        }
         properties.put("enable.auto.commit", "false");
         properties.put("auto.offset.reset", "earliest");
         properties.put("isolation.level", "read_committed");

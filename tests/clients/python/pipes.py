@@ -18,6 +18,7 @@ BATCH = int(os.environ.get("FENCEPOST_PIPES_BATCH", "200"))
 ABORT_PERCENT = 10
 TIMEOUT_MS = 60_000
 SESSION_MS = 6_000
+PROTOCOL = os.environ.get("FENCEPOST_PIPES_PROTOCOL", "classic")
 HUNG_SECONDS = 30
 DICE = random.Random(1)
 
@@ -57,28 +58,46 @@ def confluent(bootstrap, source, group, target, transactional_id):
         {**common, "transactional.id": transactional_id, "transaction.timeout.ms": TIMEOUT_MS}
     )
     producer.init_transactions(30)
+    timing = {"session.timeout.ms": SESSION_MS, "heartbeat.interval.ms": 200}
     consumer = Consumer(
         {
             **common,
+            **(timing if PROTOCOL == "classic" else {}),
             "group.id": group,
-            "session.timeout.ms": SESSION_MS,
-            "heartbeat.interval.ms": 200,
+            "group.protocol": PROTOCOL,
             "enable.auto.commit": False,
             "auto.offset.reset": "earliest",
             "isolation.level": "read_committed",
         }
     )
-    consumer.subscribe([source])
+    records = []
+
+    def revoked(_, places):
+        gone = {p.partition for p in places}
+        records[:] = [r for r in records if r.partition() not in gone]
+
+    consumer.subscribe([source], on_revoke=revoked)
 
     def rewind():
-        committed = consumer.committed(consumer.assignment(), 30)
         # Its seek waits for ever for a partition that is not being read.
+        if PROTOCOL == "consumer":
+            places = [TopicPartition(p.topic, p.partition) for p in consumer.assignment()]
+            consumer.incremental_unassign(places)
+            consumer.incremental_assign(places)
+            return
+        committed = consumer.committed(consumer.assignment(), 30)
         consumer.assign(
             [TopicPartition(p.topic, p.partition, max(p.offset, 0)) for p in committed]
         )
 
     while not stop.is_set():
-        records = [r for r in consumer.consume(BATCH, 0.2) if r.error() is None]
+        # One at a time: consume() may return records of a partition that it has just given up.
+        records.clear()
+        end = time.monotonic() + 0.2
+        while len(records) < BATCH and time.monotonic() < end:
+            record = consumer.poll(0.05)
+            if record is not None and record.error() is None:
+                records.append(record)
         if not records:
             continue
         producer.begin_transaction()

@@ -41,7 +41,7 @@ impl Library {
 
     fn command(self, address: &str) -> Result<Command> {
         let mut command = match self {
-            Self::Java => java()?,
+            Self::Java => java("Transactions")?,
             Self::Librdkafka => Command::new(c_program()?),
         };
         command.arg(address);
@@ -218,10 +218,11 @@ fn parse(line: &str) -> Option<Outcome> {
     })
 }
 
-fn java() -> Result<Command> {
+/// A program of `tests/clients/java`.
+pub(super) fn java(class: &str) -> Result<Command> {
     let jars = class_path()?;
-    let source = repository().join("tests/clients/java/Transactions.java");
-    let classes = built(&format!("bench-java-{KAFKA_VERSION}"), &source, |dir| {
+    let source = repository().join(format!("tests/clients/java/{class}.java"));
+    let classes = built(&format!("bench-{class}-{KAFKA_VERSION}"), &source, |dir| {
         let mut command = Command::new("javac");
         command.args(["-cp", &jars, "-d"]).arg(dir).arg(&source);
         Ok(command)
@@ -232,7 +233,7 @@ fn java() -> Result<Command> {
     command.arg(format!("-Dlog4j2.configurationFile={}", logging.display()));
     command.arg("-cp");
     command.arg(format!("{}:{jars}", classes.display()));
-    command.arg("Transactions");
+    command.arg(class);
     Ok(command)
 }
 

@@ -11,6 +11,7 @@ mod client;
 mod cluster;
 mod compaction;
 mod console;
+mod consumers;
 mod disk;
 mod driver;
 mod groups;
@@ -105,6 +106,8 @@ pub enum Tool {
     },
     /// Measures the console's pages on a large broker, and what an open console costs.
     Console,
+    /// Measures rebalances with the consumer protocol beside Kafka, and large groups.
+    Consumers,
     /// Measures `mirror` beside `MirrorMaker` 2, and `verify` beside plain fetching.
     Migration {
         /// Data in the source topic, in MiB.
@@ -140,6 +143,7 @@ pub fn main(args: Args) -> Result<String> {
     match args.tool {
         Some(Tool::Cluster { ref gib }) => cluster::measure(&args, gib),
         Some(Tool::Security) => security::measure(&args),
+        Some(Tool::Consumers) => consumers::measure(&args),
         Some(Tool::Console) => console::measure(&args),
         Some(Tool::Migration { mib, partitions }) => migration::measure(&args, mib, partitions),
         Some(Tool::Stores {

@@ -19,6 +19,7 @@ use store_adapter::tls::{Verifier, provider};
 use super::Args;
 use super::client::Client;
 use super::subject::{Running, Subject};
+use super::table::Table;
 use super::warm_up::warm_up;
 use crate::raw::batch::{BatchSpec, Record};
 use crate::raw::{decode_response, encode_request, fetch, ops};
@@ -302,17 +303,9 @@ pub(super) fn measure(args: &Args) -> Result<String> {
             figures.entry(what.to_owned()).or_default().push(value);
         }
     }
-    let rows = figures.into_iter().map(|(what, mut values)| {
-        values.sort_by(f64::total_cmp);
-        format!(
-            "| {what} | {:.2} | {:.2} to {:.2} |",
-            values[RUNS / 2],
-            values[0],
-            values[RUNS - 1]
-        )
-    });
-    Ok(format!(
-        "| Figure | Median | Range |\n|---|---|---|\n{}",
-        rows.collect::<Vec<_>>().join("\n")
-    ))
+    let mut table = Table::default();
+    for (what, values) in figures {
+        table.add(&what, values)?;
+    }
+    table.finish(dir.path())
 }

@@ -9,6 +9,8 @@
 //! below what was accepted of a generation before: also where that is answered later, or is only
 //! seen to be committed.
 
+pub(crate) mod consumers;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -49,6 +51,7 @@ const ILLEGAL_GENERATION: i16 = 22;
 const UNKNOWN_MEMBER_ID: i16 = 25;
 const GROUP_ID_NOT_FOUND: i16 = 69;
 const MEMBER_ID_REQUIRED: i16 = 79;
+const STALE_MEMBER_EPOCH: i16 = 113;
 
 /// Group, topic, partition.
 type Key = (String, String, i32);
@@ -86,6 +89,8 @@ struct Inner {
     /// The least offset at which each generation began to read.
     begun: BTreeMap<Key, BTreeMap<Generation, i64>>,
     moves_live: bool,
+    /// What each member of the consumer group believes.
+    beliefs: BTreeMap<u32, consumers::Belief>,
     /// Heartbeats that were answered well, by member.
     stable: BTreeMap<u32, u64>,
     begins: u64,
@@ -387,7 +392,8 @@ async fn send_commit(
         .with_retention_time_ms(-1)
         .with_topics(vec![topic]);
     let request = ApiRequest::OffsetCommit(Box::new(request));
-    let answer = connection.send(request, 8, Vec::new()).await.ok()?;
+    let version = if group == consumers::GROUP { 9 } else { 8 };
+    let answer = connection.send(request, version, Vec::new()).await.ok()?;
     Some(Sent {
         key: key.clone(),
         offset,
@@ -416,6 +422,7 @@ async fn heard_commit(client: &Client, ledger: &Ledger, sent: Sent) -> Option<i1
         }
         0 => ledger.acked(client, &key, offset),
         UNKNOWN_MEMBER_ID | ILLEGAL_GENERATION | REBALANCE_IN_PROGRESS if of.1 >= 0 => {}
+        STALE_MEMBER_EPOCH if key.0 == consumers::GROUP => {}
         code if AGAIN.contains(&code) => {}
         code => {
             let what = format!("OffsetCommit {key:?} was answered with {code}");

@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::disk::{Disk, DiskRates, Hook};
 use super::executor::{NodeId, World};
-use super::groups::Ledger;
+use super::groups::{Ledger, consumers};
 use super::history::History;
 use super::http;
 use super::net::{Network, Server};
@@ -33,6 +33,7 @@ use super::store::SlowStore;
 use super::transport::Transport;
 use super::txns::TxnLedger;
 use crate::lone;
+use gateway::config::Origin;
 
 /// Everything that outlives a process.
 pub(crate) struct Cluster {
@@ -395,5 +396,8 @@ fn config(plan: &Plan, role: Role) -> BootConfig {
     broker.auto_create_topics = true;
     broker.groups.classic.initial_rebalance_delay_ms = 50;
     broker.groups.classic.min_session_timeout_ms = 10;
+    for (key, value) in consumers::SETTINGS {
+        Arc::make_mut(&mut broker.settings).set(key, value, Origin::Library);
+    }
     config
 }

@@ -135,6 +135,8 @@ pub(crate) struct Plan {
     pub(crate) committers: u32,
     /// Members of one group.
     pub(crate) members: u32,
+    /// Members of a group with the consumer protocol.
+    pub(crate) consumers: u32,
     /// Transactional ids.
     pub(crate) txn_ids: u32,
     /// Clients of each, at once.
@@ -276,6 +278,7 @@ impl Plan {
             acts,
             committers: rng.u32(0..=2),
             members: [0, 0, 2, 3, 5][rng.usize(0..5)],
+            consumers: if seed % 3 == 1 { 3 } else { 0 },
             // A power cut without syncs may take one half of a transaction and leave the other.
             txn_ids: match theme {
                 Theme::OsFlush => 0,

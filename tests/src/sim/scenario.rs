@@ -15,7 +15,7 @@ use super::check;
 use super::clients::{Client, Target};
 use super::disk::{Disk, DiskRates, Trap};
 use super::executor::{NodeId, World};
-use super::groups::{self, Share};
+use super::groups::{self, Share, consumers};
 use super::instance::{Cluster, Instance, Role};
 use super::plan::{Act, Plan};
 use super::producer::Producer;
@@ -343,15 +343,20 @@ impl Director {
             let task = groups::committer(client, ledger, groups::simple(number), on.clone());
             drop(runtime.spawn("committer", Box::pin(task)));
         }
+        let share = |group: &str, number| Share {
+            client: client.clone(),
+            ledger: self.cluster.ledger.clone(),
+            group: group.to_owned(),
+            on: on.clone(),
+            number,
+        };
         for number in 0..plan.members {
-            let share = Share {
-                client: client.clone(),
-                ledger: self.cluster.ledger.clone(),
-                group: groups::SHARED_GROUP.to_owned(),
-                on: on.clone(),
-                number,
-            };
-            drop(runtime.spawn("member", Box::pin(groups::member(share))));
+            let member = groups::member(share(groups::SHARED_GROUP, number));
+            drop(runtime.spawn("member", Box::pin(member)));
+        }
+        for number in 0..plan.consumers {
+            let member = consumers::member(share(consumers::GROUP, number));
+            drop(runtime.spawn("consumer", Box::pin(member)));
         }
     }
 
@@ -361,7 +366,11 @@ impl Director {
         for _ in 0..400 {
             let now = self.cluster.ledger.stable();
             let moved = |number: &u32| now.get(number) > before.get(number);
-            if (0..self.cluster.plan.members).all(|number| moved(&number)) {
+            let plan = &self.cluster.plan;
+            let shared = plan.topics.first().filter(|_| plan.consumers > 0);
+            if (0..plan.members).all(|number| moved(&number))
+                && shared.is_none_or(|it| self.cluster.ledger.consumers_share(*it))
+            {
                 return Ok(());
             }
             if self.cluster.history.failed() {

@@ -56,8 +56,7 @@ APIs and versions, and [limits.md](limits.md) lists the resource limits.
 |---|---|
 | Kerberos, OAUTHBEARER, delegation tokens | See [Security](security.md#what-is-not-supported). |
 | Quotas | Clients are not throttled, and quotas cannot be set. |
-| `group.protocol=consumer` (KIP-848) | Consumers get UNSUPPORTED_VERSION (35). \
-Use `group.protocol=classic`. |
+| Custom broker-side assignors | Consumer groups have `uniform` and `range`. |
 | Share groups, streams groups | Their APIs are not advertised. \
 Kafka Streams works with the classic group protocol. |
 | Replication | Fencepost writes one copy of each record, whatever the replication factor. \
@@ -86,6 +85,7 @@ const DIFFERENCES_SECTIONS: &[(&str, &str)] = &[
     ("end-waits", "Transactions"),
     ("compressed-records-corrupt", "Produce"),
     ("negative-byte-limits", "Fetch and consumer offsets"),
+    ("repeated-static-join", "The consumer protocol"),
     ("auto-creation-at-once", "Topics and configs"),
     ("window-after-a-crash", "Crash recovery"),
     ("newer-schemas", "Connections and request parsing"),

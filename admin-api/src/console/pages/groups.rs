@@ -51,6 +51,7 @@ pub(super) fn group_table(list: &GroupList, empty: &str) -> Markup {
         html! {
             td { (group_link(&it.group)) }
             td { (badge(&it.state)) @if it.pending_count > 0 { " " (badge("staged")) } }
+            td { (it.group_type) }
             td { (few(&it.topics, 3, |topic| topic_link(topic))) }
             td.num { (number(it.member_count)) }
             (lags(it.lag, it.lag_to_last_stable))
@@ -59,6 +60,7 @@ pub(super) fn group_table(list: &GroupList, empty: &str) -> Markup {
     let headings = [
         "Group",
         "State",
+        "Type",
         "Topics",
         "#Members",
         "#Lag to high watermark",
@@ -81,6 +83,9 @@ pub(crate) async fn one(visit: Visit) -> Response {
             (subject(&html! { a href=(GROUPS.1) { (GROUPS.0) } }, id, &html! {
                 (badge(&it.state))
                 span.muted { "Coordinator: broker " (it.coordinator) }
+                span.muted { "Type: " (it.group_type) }
+                @if let Some(name) = &detail.protocol { span.muted { "Assignor: " (name) } }
+                @if let Some(epoch) = detail.group_epoch { span.muted { "Epoch: " (epoch) } }
             }))
             (facts("stats", &[
                 ("Members", &number(it.member_count)),
@@ -146,13 +151,25 @@ fn staged(offsets: &GroupOffsets) -> Markup {
 
 fn members(detail: &GroupDetail) -> Markup {
     let rows = detail.members.iter().take(ROWS_SHOWN).map(|it| {
+        let target = it
+            .target_assignment
+            .as_ref()
+            .filter(|to| **to != it.assignment);
         html! {
             td.id { (it.client_id) }
             td.nowrap { (it.host) }
-            td { (partitions(&it.assignment)) }
+            td {
+                (partitions(&it.assignment))
+                @if let Some(target) = target {
+                    div.muted { "target: " (partitions(target)) }
+                }
+            }
             td.id.muted {
                 (it.member_id)
                 @if let Some(instance) = &it.instance_id { div { "static: " (instance) } }
+                @if let Some(epoch) = it.member_epoch {
+                    div { (it.member_type) " protocol, epoch " (epoch) }
+                }
             }
         }
     });

@@ -32,7 +32,101 @@ pub(super) const KEYS: &[Key] = &[
         "group.max.size",
         COUNT,
         "2147483647",
-        "The maximum number of members in a group. Further members are rejected.",
+        "The maximum number of members in a classic group. Further members are rejected.",
+    ),
+    used(
+        "group.version",
+        Kind::Choice(&["0", "1"]),
+        "1",
+        "With 0, this broker rejects the consumer group protocol (KIP-848). To turn it off for \
+         a running cluster, set the feature of the same name to 0 with UpdateFeatures.",
+    ),
+    used(
+        "group.coordinator.rebalance.protocols",
+        Kind::Text,
+        "classic,consumer",
+        "A list without `consumer` has the effect of `group.version=0`.",
+    ),
+    used(
+        "group.consumer.session.timeout.ms",
+        COUNT,
+        "45000",
+        "How long a member of a consumer group may go without a heartbeat.",
+    ),
+    used(
+        "group.consumer.min.session.timeout.ms",
+        COUNT,
+        "45000",
+        "The minimum of `group.consumer.session.timeout.ms` and of its group config.",
+    ),
+    used(
+        "group.consumer.max.session.timeout.ms",
+        COUNT,
+        "60000",
+        "The maximum of `group.consumer.session.timeout.ms` and of its group config.",
+    ),
+    used(
+        "group.consumer.heartbeat.interval.ms",
+        COUNT,
+        "5000",
+        "How often the members of a consumer group send heartbeats.",
+    ),
+    used(
+        "group.consumer.min.heartbeat.interval.ms",
+        COUNT,
+        "5000",
+        "The minimum of `group.consumer.heartbeat.interval.ms` and of its group config.",
+    ),
+    used(
+        "group.consumer.max.heartbeat.interval.ms",
+        COUNT,
+        "15000",
+        "The maximum of `group.consumer.heartbeat.interval.ms` and of its group config.",
+    ),
+    used(
+        "group.consumer.assignment.interval.ms",
+        GROUP_MILLIS,
+        "1000",
+        "The least time between two assignments of a consumer group.",
+    ),
+    used(
+        "group.consumer.min.assignment.interval.ms",
+        GROUP_MILLIS,
+        "0",
+        "The minimum of `group.consumer.assignment.interval.ms` and of its group config.",
+    ),
+    used(
+        "group.consumer.max.assignment.interval.ms",
+        GROUP_MILLIS,
+        "15000",
+        "The maximum of `group.consumer.assignment.interval.ms` and of its group config.",
+    ),
+    used(
+        "group.consumer.max.size",
+        COUNT,
+        "2147483647",
+        "The maximum number of members in a consumer group.",
+    ),
+    used(
+        "group.consumer.assignors",
+        Kind::Text,
+        "uniform,range",
+        "The assignors that members may ask for. The first is the default. Custom classes are \
+         ignored.",
+    ),
+    used(
+        "group.consumer.migration.policy",
+        Kind::Text,
+        "bidirectional",
+        "Which way a group with members may change its protocol: `bidirectional`, `upgrade`, \
+         `downgrade` or `disabled`.",
+    ),
+    used(
+        "group.consumer.regex.refresh.interval.ms",
+        MILLIS,
+        "600000",
+        "How often a subscribed regex is matched again while no topic changes. Changed ACLs \
+         take effect then.",
     ),
     used(
         "offset.metadata.max.bytes",

@@ -1,10 +1,10 @@
 //! Codes of groups.
 
 use coordinator::machine::group::GroupError;
+use coordinator::machine::group::consumer::ConsumerError;
 use kafka_protocol::error::ResponseError;
 
-/// ConsumerGroupHeartbeat and ConsumerGroupDescribe, as long as `group.version` is 0 and there are
-/// only classic groups.
+/// ConsumerGroupHeartbeat and ConsumerGroupDescribe, while `group.version` is 0.
 pub const NO_CONSUMER_PROTOCOL: ResponseError = ResponseError::UnsupportedVersion;
 
 /// JoinGroup, SyncGroup, Heartbeat, LeaveGroup, DescribeGroups, ListGroups, DeleteGroups, and
@@ -27,5 +27,19 @@ pub fn group(error: GroupError) -> ResponseError {
         GroupError::NotCoordinator => ResponseError::NotCoordinator,
         GroupError::CoordinatorLoading => ResponseError::CoordinatorLoadInProgress,
         GroupError::CoordinatorNotAvailable => ResponseError::CoordinatorNotAvailable,
+    }
+}
+
+/// ConsumerGroupHeartbeat, and the offset requests of a member of a consumer group.
+pub(crate) fn consumer(error: &ConsumerError) -> ResponseError {
+    match error {
+        ConsumerError::Group(error) => group(*error),
+        ConsumerError::FencedMemberEpoch => ResponseError::FencedMemberEpoch,
+        ConsumerError::StaleMemberEpoch => ResponseError::StaleMemberEpoch,
+        ConsumerError::UnreleasedInstanceId => ResponseError::UnreleasedInstanceId,
+        ConsumerError::CommitWithoutEpoch => ResponseError::UnsupportedVersion,
+        ConsumerError::Full(_) => ResponseError::GroupMaxSizeReached,
+        ConsumerError::Classic(_) => ResponseError::GroupIdNotFound,
+        _ => ResponseError::UnknownServerError,
     }
 }

@@ -31,6 +31,8 @@ pub(crate) enum Resource {
     Broker,
     /// What holds for every broker unless it says otherwise.
     EveryBroker,
+    /// A group, which need not exist.
+    Group(String),
 }
 
 /// Why a resource was refused.
@@ -54,6 +56,8 @@ pub(crate) fn find(broker: &Broker, kind: i8, name: &str) -> Result<Resource, Re
     let invalid = |message: String| Refusal::new(ResponseError::InvalidRequest, message);
     match kind {
         TOPIC => Ok(Resource::Topic(name.to_owned())),
+        GROUP if name.is_empty() => Err(invalid("The group id must not be empty".to_owned())),
+        GROUP => Ok(Resource::Group(name.to_owned())),
         BROKER if name.is_empty() => Ok(Resource::EveryBroker),
         BROKER => match name.parse::<i32>() {
             Ok(id) if id == broker.id().0 => Ok(Resource::Broker),
@@ -74,12 +78,12 @@ pub(crate) fn find(broker: &Broker, kind: i8, name: &str) -> Result<Resource, Re
 /// Whether this is a valid resource of a type that has no configs here.
 pub(crate) fn has_no_configs(broker: &Broker, kind: i8, name: &str) -> Result<bool, Refusal> {
     match kind {
-        BROKER_LOGGER | CLIENT_METRICS | GROUP if name.is_empty() => Err(Refusal::new(
+        BROKER_LOGGER | CLIENT_METRICS if name.is_empty() => Err(Refusal::new(
             ResponseError::InvalidRequest,
             "The resource name must not be empty",
         )),
         BROKER_LOGGER => find(broker, BROKER, name).map(|_| true),
-        _ => Ok(matches!(kind, CLIENT_METRICS | GROUP)),
+        _ => Ok(kind == CLIENT_METRICS),
     }
 }
 
@@ -128,6 +132,11 @@ pub(crate) async fn alter(
         Resource::Topic(name) => alter_topic(broker, &name, change, validate_only).await,
         Resource::Broker => alter_broker(broker, Some(broker.id().0), change, validate_only).await,
         Resource::EveryBroker => alter_broker(broker, None, change, validate_only).await,
+        Resource::Group(group) => {
+            let change = move |current: &_| change.apply(current, |_| None);
+            let altered = broker.alter_group_configs(&group, change, validate_only);
+            altered.await.map_err(|error| refuse(&error))
+        }
     }
 }
 

@@ -7,6 +7,8 @@ pub(crate) const NOT_GIVEN: i32 = i32::MIN;
 pub(crate) const CLUSTER: i32 = bits(&[5, 7, 8, 9, 10, 11, 12]);
 /// On a topic: read, write, create, delete, alter, describe, describe and alter configs.
 pub(crate) const TOPIC: i32 = bits(&[3, 4, 5, 6, 7, 8, 10, 11]);
+/// On a group: read, delete, describe, describe and alter configs.
+pub(crate) const GROUP: i32 = bits(&[3, 6, 8, 10, 11]);
 
 const fn bits(operations: &[u32]) -> i32 {
     let mut bits = 0;

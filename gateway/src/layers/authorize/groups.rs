@@ -6,6 +6,7 @@ use coordinator::machine::acl::Operation::{ClusterAction, Delete, Describe, Read
 use coordinator::machine::acl::Resource::{Group, Topic, TransactionalId};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages as kp;
+use kafka_protocol::messages::consumer_group_describe_response::DescribedGroup;
 
 use super::ruling::{Check, Ruling};
 
@@ -36,25 +37,41 @@ pub(super) fn find_coordinator(
 pub(super) fn consumer_heartbeat(
     c: &Check<'_>,
     request: &kp::ConsumerGroupHeartbeatRequest,
-) -> Ruling {
+) -> Result<Ruling, ResponseError> {
+    c.need(Read, Group, &request.group_id)?;
     let mut topics = request.subscribed_topic_names.iter().flatten();
-    let allowed = c.need(Read, Group, &request.group_id);
-    match allowed.and_then(|()| topics.try_for_each(|name| c.need(Describe, Topic, name))) {
-        Ok(()) => Ruling::Pass,
-        Err(error) => respond!(ConsumerGroupHeartbeat, |it| it.error_code = error.code()),
-    }
+    topics.try_for_each(|name| c.need(Describe, Topic, name))?;
+    Ok(Ruling::Pass)
 }
 
+/// A group is hidden if one of its members has a topic that the client may not describe.
 pub(super) fn consumer_describe(
     c: &Check<'_>,
     request: &mut kp::ConsumerGroupDescribeRequest,
 ) -> Ruling {
-    sift!(
+    let ruling = sift!(
         request.group_ids,
         |id| c.need(Describe, Group, id),
         ConsumerGroupDescribe.groups,
         |result, code| (result.group_id, result.error_code) = (id, code)
-    )
+    );
+    let access = c.access.clone();
+    let hide = move |it: &mut DescribedGroup| {
+        it.authorized_operations = access.operations(it.authorized_operations, Group, &it.group_id);
+        let members = it.members.iter();
+        let is_allowed = (members.flat_map(|it| [&it.assignment, &it.target_assignment]))
+            .flat_map(|it| &it.topic_partitions)
+            .all(|it| access.may(Describe, Topic, &it.topic_name));
+        if !is_allowed {
+            *it = DescribedGroup::default()
+                .with_group_id(it.group_id.clone())
+                .with_error_code(ResponseError::TopicAuthorizationFailed.code());
+        }
+    };
+    ruling.after(amend!(ConsumerGroupDescribe, |body| body
+        .groups
+        .iter_mut()
+        .for_each(hide)))
 }
 
 pub(super) fn describe(c: &Check<'_>, request: &mut kp::DescribeGroupsRequest) -> Ruling {

@@ -55,7 +55,7 @@ fn rule(c: &Check<'_>, request: &mut Api) -> Result<Ruling, ResponseError> {
         Api::SyncGroup(it) => group(&it.group_id)?,
         Api::Heartbeat(it) => group(&it.group_id)?,
         Api::LeaveGroup(it) => group(&it.group_id)?,
-        Api::ConsumerGroupHeartbeat(it) => groups::consumer_heartbeat(c, it),
+        Api::ConsumerGroupHeartbeat(it) => groups::consumer_heartbeat(c, it)?,
         Api::ConsumerGroupDescribe(it) => groups::consumer_describe(c, it),
         Api::DescribeGroups(it) => groups::describe(c, it),
         Api::ListGroups(_) => groups::list(c),

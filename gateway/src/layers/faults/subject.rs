@@ -69,6 +69,7 @@ impl<'a> Subject<'a> {
             ApiRequest::SyncGroup(it) => Some(&it.group_id),
             ApiRequest::Heartbeat(it) => Some(&it.group_id),
             ApiRequest::LeaveGroup(it) => Some(&it.group_id),
+            ApiRequest::ConsumerGroupHeartbeat(it) => Some(&it.group_id),
             _ => None,
         };
         Self {

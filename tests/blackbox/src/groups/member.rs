@@ -15,6 +15,13 @@ use crate::process::{cache_dir, repository};
 pub const SESSION_MS: u32 = 6_000;
 /// Pause between heartbeats of a member, in milliseconds.
 const HEARTBEAT_MS: u32 = 200;
+/// The same two for the consumer protocol, in which the broker sets them.
+pub const CONSUMER_TIMING: [(&str, &str); 4] = [
+    ("group.consumer.session.timeout.ms", "6000"),
+    ("group.consumer.min.session.timeout.ms", "6000"),
+    ("group.consumer.heartbeat.interval.ms", "200"),
+    ("group.consumer.min.heartbeat.interval.ms", "200"),
+];
 /// Pause between commits of a client that commits by itself, in milliseconds.
 const AUTO_COMMIT_MS: u32 = 100;
 /// How a JVM ends on SIGTERM when its hooks are done: 128 and the signal.

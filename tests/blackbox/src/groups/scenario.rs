@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 
-use super::member::{Client, Gone, Member};
+use super::member::{CONSUMER_TIMING, Client, Gone, Member};
 use super::verdict::{self, Report};
 use crate::flights::broker::{Broker, Kind};
 use crate::flights::input::{Flights, PARTITIONS};
@@ -46,6 +46,8 @@ pub struct Scenario {
     pub kills: usize,
     /// Decides the moments.
     pub seed: u64,
+    /// Each further client replaces the oldest member, instead of the usual comings and goings.
+    pub is_rolling: bool,
 }
 
 /// What happens at a point of the plan.
@@ -55,25 +57,27 @@ enum Event {
     Join,
     KillMember,
     Leave,
+    OldestLeaves,
 }
 
+/// Two members at the start, four at most, three at the end.
+const CHURN: [Event; 7] = [
+    Event::Join,
+    Event::KillMember,
+    Event::Join,
+    Event::Join,
+    Event::Leave,
+    Event::KillMember,
+    Event::Join,
+];
+
 /// Events with the committed records at which they happen.
-fn plan(kills: usize, rng: &mut fastrand::Rng) -> Vec<(usize, Event)> {
+fn plan(kills: usize, changes: &[Event], rng: &mut fastrand::Rng) -> Vec<(usize, Event)> {
     let reach = RECORDS - 2 * WINDOW;
     let part = reach / kills.max(1);
     let mut events: Vec<(usize, Event)> = (0..kills)
         .map(|n| (n * part + rng.usize(0..part), Event::KillBroker))
         .collect();
-    // Two members at the start, four at most, three at the end.
-    let changes = [
-        Event::Join,
-        Event::KillMember,
-        Event::Join,
-        Event::Join,
-        Event::Leave,
-        Event::KillMember,
-        Event::Join,
-    ];
     let part = reach / changes.len();
     let changes = changes.iter().enumerate();
     events.extend(changes.map(|(n, event)| (n * part + rng.usize(0..part), *event)));
@@ -93,7 +97,7 @@ pub fn run(kind: Kind, scenario: Scenario, dir: &Path) -> anyhow::Result<Report>
         ("group.initial.rebalance.delay.ms", "100"),
         ("log.retention.ms", "-1"),
     ];
-    let broker = Broker::start_with(kind, dir, &settings)?;
+    let broker = Broker::start_with(kind, dir, &[&settings[..], &CONSUMER_TIMING].concat())?;
     let mut run = Run {
         scenario,
         broker,
@@ -146,7 +150,14 @@ impl Run<'_> {
     }
 
     fn play(&mut self) -> anyhow::Result<()> {
-        let mut events = plan(self.scenario.kills, &mut self.rng)
+        let further = self.scenario.clients.len().saturating_sub(2);
+        let roll = [Event::Join, Event::OldestLeaves].repeat(further);
+        let changes = if self.scenario.is_rolling {
+            &roll[..]
+        } else {
+            &CHURN
+        };
+        let mut events = plan(self.scenario.kills, changes, &mut self.rng)
             .into_iter()
             .peekable();
         let mut trickled = Deadline::after(TRICKLE);
@@ -210,7 +221,8 @@ impl Run<'_> {
                 self.gone.push(gone);
                 Ok(())
             }
-            Event::Leave => {
+            Event::Leave | Event::OldestLeaves => {
+                let member = if event == Event::Leave { member } else { 0 };
                 let gone = self.members.remove(member).leave(self.deadline)?;
                 self.gone.push(gone);
                 Ok(())
@@ -312,8 +324,11 @@ mod tests {
     #[test]
     fn a_plan_is_reproducible_and_never_empties_the_group() {
         for seed in 0..100 {
-            let planned = plan(20, &mut fastrand::Rng::with_seed(seed));
-            assert_eq!(planned, plan(20, &mut fastrand::Rng::with_seed(seed)));
+            let planned = plan(20, &CHURN, &mut fastrand::Rng::with_seed(seed));
+            assert_eq!(
+                planned,
+                plan(20, &CHURN, &mut fastrand::Rng::with_seed(seed))
+            );
             let kills = planned.iter().filter(|(_, e)| *e == Event::KillBroker);
             assert_eq!(kills.count(), 20);
             assert!(planned.is_sorted_by_key(|(at, _)| *at));
@@ -322,7 +337,7 @@ mod tests {
                 assert!(at < RECORDS - WINDOW);
                 members += match event {
                     Event::Join => 1,
-                    Event::KillMember | Event::Leave => -1,
+                    Event::KillMember | Event::Leave | Event::OldestLeaves => -1,
                     Event::KillBroker => 0,
                 };
                 assert!((2..=4).contains(&members), "{members}");

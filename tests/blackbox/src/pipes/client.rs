@@ -1,7 +1,7 @@
 //! The programs, in the words of `tests/clients/README.md`.
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::PathBuf;
 use std::process::{ChildStdin, Command};
 
 use anyhow::Context as _;
@@ -95,12 +95,15 @@ impl Client {
 }
 
 /// Where records come from and go to.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Way<'a> {
+#[derive(Debug)]
+pub(super) struct Way {
     pub(super) broker: SocketAddr,
-    pub(super) input: &'a str,
-    pub(super) output: &'a str,
-    pub(super) dir: &'a Path,
+    pub(super) input: &'static str,
+    pub(super) group: &'static str,
+    pub(super) output: String,
+    /// `group.protocol`.
+    pub(super) protocol: &'static str,
+    pub(super) dir: PathBuf,
 }
 
 /// A client at work, over its lives.
@@ -118,7 +121,7 @@ pub(super) struct Pipe {
 }
 
 impl Pipe {
-    pub(super) fn start(client: Client, way: Way<'_>, partitions: usize) -> anyhow::Result<Self> {
+    pub(super) fn start(client: Client, way: &Way, partitions: usize) -> anyhow::Result<Self> {
         let (running, stdin) = life(client, way, 0)?;
         Ok(Self {
             client,
@@ -134,7 +137,7 @@ impl Pipe {
     ///
     /// # Errors
     /// If it does so all the time.
-    pub(super) fn tend(&mut self, way: Way<'_>, kills: usize) -> anyhow::Result<()> {
+    pub(super) fn tend(&mut self, way: &Way, kills: usize) -> anyhow::Result<()> {
         let Some(status) = self.running.ended()? else {
             return Ok(());
         };
@@ -150,12 +153,12 @@ impl Pipe {
     }
 
     /// SIGKILL, and another life.
-    pub(super) fn kill(&mut self, way: Way<'_>) -> anyhow::Result<()> {
+    pub(super) fn kill(&mut self, way: &Way) -> anyhow::Result<()> {
         self.running.kill()?;
         self.again(way)
     }
 
-    fn again(&mut self, way: Way<'_>) -> anyhow::Result<()> {
+    fn again(&mut self, way: &Way) -> anyhow::Result<()> {
         let (running, stdin) = life(self.client, way, self.lives)?;
         self.lives += 1;
         self.running = running;
@@ -170,15 +173,16 @@ impl Pipe {
     }
 }
 
-fn life(client: Client, way: Way<'_>, number: usize) -> anyhow::Result<(Running, ChildStdin)> {
+fn life(client: Client, way: &Way, number: usize) -> anyhow::Result<(Running, ChildStdin)> {
     let name = client.name();
     let broker = way.broker.to_string();
-    let command = with(
+    let mut command = with(
         client.program()?,
-        [broker.as_str(), way.input, name, way.output, name],
+        [broker.as_str(), way.input, way.group, &way.output, name],
     );
+    command.env("FENCEPOST_PIPES_PROTOCOL", way.protocol);
     let file = way.dir.join(format!("{name}-{number}.out"));
-    let mut running = Running::start(name, command, Streams::Led(file), way.dir)?;
+    let mut running = Running::start(name, command, Streams::Led(file), &way.dir)?;
     let stdin = running.take_stdin().with_context(|| name.to_owned())?;
     Ok((running, stdin))
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
+use kafka_protocol::messages::{ConsumerGroupDescribeRequest, GroupId};
 
 use super::Client;
 use super::client::{Pipe, Way};
@@ -19,6 +20,7 @@ use crate::flights::input::{Flights, PARTITIONS};
 use crate::flights::supervisor::Supervisor;
 use crate::flights::wall::{Deadline, LOOK_EVERY, pause};
 use crate::gatewayproc::binary;
+use crate::groups::member::CONSUMER_TIMING;
 use crate::process::cache_dir;
 use crate::raw::batch::{BatchSpec, Record};
 use crate::raw::{RawClient, group, ops};
@@ -54,6 +56,31 @@ pub struct Scenario {
     pub lasting: Duration,
     /// The server that keeps the records, if it is not the embedded store.
     pub store: Option<Product>,
+    /// The clients share one group with the consumer protocol, and one output.
+    pub is_shared: bool,
+}
+
+impl Scenario {
+    fn group(&self, client: Client) -> &'static str {
+        if self.is_shared {
+            "shared"
+        } else {
+            client.name()
+        }
+    }
+
+    /// One client of each group.
+    fn groups(&self) -> &'static [Client] {
+        if self.is_shared {
+            &self.clients[..1]
+        } else {
+            self.clients
+        }
+    }
+
+    fn output(&self, client: Client) -> String {
+        format!("out-{}", self.group(client))
+    }
 }
 
 /// What a good run did.
@@ -77,6 +104,7 @@ pub fn run(kind: Kind, scenario: Scenario, dir: &Path) -> anyhow::Result<Report>
         ("group.initial.rebalance.delay.ms", "100"),
         ("log.retention.ms", "-1"),
     ];
+    settings.extend(CONSUMER_TIMING);
     if kind != Kind::Kafka {
         settings.push(("transaction.version", &version));
     }
@@ -120,27 +148,18 @@ enum Event {
     KillClient,
 }
 
-fn output(client: Client) -> String {
-    format!("out-{}", client.name())
-}
-
 impl Run<'_> {
     fn prepare(&mut self, values: &[&[u8]]) -> anyhow::Result<()> {
         let address = self.broker.address();
         let partitions = i32::try_from(PARTITIONS)?;
-        let (
-            Scenario {
-                clients, lasting, ..
-            },
-            ends,
-        ) = (self.scenario, &mut self.ends);
+        let (scenario, lasting, ends) = (self.scenario, self.scenario.lasting, &mut self.ends);
         let client = self.supervisor.runtime.block_on(async {
             let mut client = RawClient::connect(address).await?;
             ops::create_topic(&mut client, INPUT, partitions, &[]).await?;
-            for one in clients {
-                ops::create_topic(&mut client, &output(*one), partitions, &[]).await?;
+            for one in scenario.groups() {
+                ops::create_topic(&mut client, &scenario.output(*one), partitions, &[]).await?;
                 if lasting.is_zero() {
-                    group::await_coordinator(&mut client, one.name()).await?;
+                    group::await_coordinator(&mut client, scenario.group(*one)).await?;
                 }
             }
             if !lasting.is_zero() {
@@ -162,14 +181,30 @@ impl Run<'_> {
             anyhow::Ok(client)
         })?;
         self.supervisor.client = Some(client);
-        for client in clients {
-            let output = output(*client);
-            let reader = Reader::start(address, &output, values.len(), self.dir)?;
+        for client in scenario.groups() {
+            let reader = Reader::start(address, &scenario.output(*client), values.len(), self.dir)?;
             self.readers.push(reader);
-            let way = way(address, &output, self.dir);
-            self.pipes.push(Pipe::start(*client, way, PARTITIONS)?);
+        }
+        for client in scenario.clients {
+            let way = self.way(*client);
+            self.pipes.push(Pipe::start(*client, &way, PARTITIONS)?);
         }
         Ok(())
+    }
+
+    fn way(&self, client: Client) -> Way {
+        Way {
+            broker: self.broker.address(),
+            input: INPUT,
+            group: self.scenario.group(client),
+            output: self.scenario.output(client),
+            protocol: if self.scenario.is_shared {
+                "consumer"
+            } else {
+                "classic"
+            },
+            dir: self.dir.to_owned(),
+        }
     }
 
     /// Writes the input at a steady pace, through an idempotent producer.
@@ -225,10 +260,9 @@ impl Run<'_> {
             } else {
                 pause(LOOK_EVERY * 10);
             }
-            let address = self.broker.address();
-            for pipe in &mut self.pipes {
-                let output = output(pipe.client);
-                pipe.tend(way(address, &output, self.dir), self.scenario.broker_kills)?;
+            for index in 0..self.pipes.len() {
+                let way = self.way(self.pipes[index].client);
+                self.pipes[index].tend(&way, self.scenario.broker_kills)?;
             }
             for reader in &mut self.readers {
                 reader.check()?;
@@ -252,10 +286,8 @@ impl Run<'_> {
             }
             Event::KillClient => {
                 let index = self.rng.usize(0..self.pipes.len());
-                let address = self.broker.address();
-                let pipe = self.pipes.get_mut(index).context("a pipe")?;
-                let output = output(pipe.client);
-                pipe.kill(way(address, &output, self.dir))
+                let way = self.way(self.pipes[index].client);
+                self.pipes[index].kill(&way)
             }
         }
     }
@@ -263,7 +295,7 @@ impl Run<'_> {
     /// Takes the committed offsets of all groups.
     fn sample(&mut self) -> anyhow::Result<()> {
         for index in 0..self.pipes.len() {
-            let name = self.pipes[index].client.name();
+            let name = self.scenario.group(self.pipes[index].client);
             let (address, deadline) = (self.broker.address(), self.deadline);
             let supervisor = &mut self.supervisor;
             let offsets = supervisor.committed(address, name, INPUT, PARTITIONS, deadline)?;
@@ -280,6 +312,9 @@ impl Run<'_> {
     }
 
     fn finish(mut self, values: &[&[u8]]) -> anyhow::Result<Report> {
+        if self.scenario.is_shared {
+            self.no_member_is_classic()?;
+        }
         for pipe in &mut self.pipes {
             pipe.stop(self.deadline)?;
         }
@@ -288,7 +323,11 @@ impl Run<'_> {
         let mut clients = Vec::new();
         for (pipe, reader) in self.pipes.iter().zip(&mut self.readers) {
             let name = pipe.client.name();
-            let came = committed(&self.broker, &output(pipe.client), "%p\t%o\t%k\t%s\n")?;
+            let came = committed(
+                &self.broker,
+                &self.scenario.output(pipe.client),
+                "%p\t%o\t%k\t%s\n",
+            )?;
             let came = lines(&came)?;
             let mut found: Vec<&[u8]> = came.iter().map(|line| line.value).collect();
             found.sort_unstable();
@@ -302,6 +341,9 @@ impl Run<'_> {
             );
             // Nothing that is gone again, nothing twice: what it saw is what there is.
             reader.saw(came, self.deadline)?;
+        }
+        for pipe in &self.pipes {
+            let name = pipe.client.name();
             let (committed, aborted) = said(self.dir, name)?;
             clients.push((name, committed, aborted, pipe.ended));
         }
@@ -311,6 +353,22 @@ impl Run<'_> {
             self.broker.kill()?;
         }
         Ok(Report { clients })
+    }
+
+    /// A client may fall back to the classic protocol without saying so.
+    fn no_member_is_classic(&mut self) -> anyhow::Result<()> {
+        let client = self.supervisor.client.as_mut().context("a connection")?;
+        let request =
+            ConsumerGroupDescribeRequest::default().with_group_ids(vec![GroupId("shared".into())]);
+        let group = self
+            .supervisor
+            .runtime
+            .block_on(client.call(&request, 1))?
+            .groups
+            .remove(0);
+        let is_new = group.members.iter().all(|it| it.member_type == 1);
+        ensure!(group.error_code == 0 && is_new, "{group:?}");
+        Ok(())
     }
 
     fn every_transaction_ends(&self) -> anyhow::Result<()> {
@@ -326,15 +384,6 @@ impl Run<'_> {
                 .check(&format!("the end of every transaction: {listed}"))?;
             pause(LOOK_EVERY * 100);
         }
-    }
-}
-
-fn way<'a>(broker: std::net::SocketAddr, output: &'a str, dir: &'a Path) -> Way<'a> {
-    Way {
-        broker,
-        input: INPUT,
-        output,
-        dir,
     }
 }
 

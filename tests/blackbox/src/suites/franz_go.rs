@@ -1,10 +1,12 @@
 //! franz-go's TestGroupETL: a chain of groups that consume, produce and commit while members come
 //! and go, with every balancer that it offers.
 
+use std::collections::BTreeSet;
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::ensure;
+use serde_json::Value;
 
 use super::run::{Bench, installed};
 use super::{Outcome, Suite};
@@ -18,12 +20,11 @@ pub const SUITE: Suite = Suite {
     version: "1.22.3",
     what: "TestGroupETL in package kgo",
     settings: &["group.initial.rebalance.delay.ms=0"],
-    further: "",
+    further: "The nine groups of the `848` tests must use the consumer protocol alone",
     tests: || {
         vec![
             "TestGroupETL",
             "TestGroupETL/range",
-            // These ask for the consumer protocol (KIP-848), and go on with the classic one.
             "TestGroupETL/range/848",
             "TestGroupETL/sticky/848",
             "TestGroupETL/sticky/848/static",
@@ -47,6 +48,11 @@ fn run() -> anyhow::Result<Outcome> {
     let ended = bench.execute("kgo", command, LIMIT)?;
     let mut outcome = read(&ended.out);
     if ended.is_success() {
+        let groups = consumer_groups(&bench.gateway.log()?);
+        ensure!(
+            groups == 9,
+            "{groups} groups used the consumer protocol alone"
+        );
         // Each variant that is left out is known by name: fewer would be a variant that is gone.
         ensure!(
             outcome.skipped.len() == SUITE.skipped.len(),
@@ -60,6 +66,23 @@ fn run() -> anyhow::Result<Outcome> {
             .insert("TestGroupETL".to_owned(), ended.tail());
     }
     bench.end(outcome)
+}
+
+/// How many groups had only members with the consumer protocol. franz-go falls back to the classic
+/// one silently, and its variants cannot be run one by one, so this reads the broker's log.
+fn consumer_groups(log: &str) -> usize {
+    let with_reason = |reason: &str| -> BTreeSet<String> {
+        let lines = log
+            .lines()
+            .filter_map(|it| serde_json::from_str::<Value>(it).ok());
+        let lines = lines.filter(|it| {
+            it["reason"]
+                .as_str()
+                .is_some_and(|it| it.starts_with(reason))
+        });
+        lines.map(|it| it["group"].to_string()).collect()
+    };
+    (&with_reason("a member joined") - &with_reason("a new member joined")).len()
 }
 
 /// What `go test -v` says of each test: lines such as `--- PASS: NAME (1.00s)`.

@@ -24,10 +24,7 @@ pub const SUITE: Suite = Suite {
     settings: &["group.initial.rebalance.delay.ms=0"],
     further: "",
     tests: || PROGRAMS.iter().map(|program| program.name).collect(),
-    skipped: &[(
-        "VerifiableConsumer --group-protocol consumer",
-        "the consumer protocol (KIP-848) is not supported: `group.version` is always 0",
-    )],
+    skipped: &[],
     run,
 };
 
@@ -104,8 +101,8 @@ fn client_compatibility(bench: &Bench) -> Result<()> {
     ] {
         args.extend([supported, "True"]);
     }
-    // There is no authorizer, and nobody to ask about one.
-    args.extend(["--describe-acls-supported", "False"]);
+    // SECURITY_DISABLED counts as support.
+    args.extend(["--describe-acls-supported", "True"]);
     args.extend(["--expect-record-too-large-exception", "False"]);
     create(bench, "compatible", 1)?;
     let printed = prints(bench, "compatibility", class, &args)?;
@@ -137,15 +134,21 @@ fn verifiable(bench: &Bench) -> Result<()> {
     ensure!(last["sent"] == 200 && last["acked"] == 200, "{last}");
 
     let class = "org.apache.kafka.tools.VerifiableConsumer";
-    let args = ["--topic", "verifiable", "--max-messages", RECORDS];
-    let args = [&args[..], &["--group-id", "verifiable", "--verbose"]].concat();
-    let args = [&args[..], &["--reset-policy", "earliest"]].concat();
-    let printed = prints(bench, "verifiable-consumer", class, &args)?;
-    let records = printed
-        .lines()
-        .filter(|line| line.contains("\"record_data\""));
-    ensure!(records.count() == 200, "{printed}");
-    ensure!(printed.contains("\"shutdown_complete\""), "{printed}");
+    for protocol in ["classic", "consumer"] {
+        let args = ["--topic", "verifiable", "--max-messages", RECORDS];
+        let args = [
+            &args[..],
+            &["--group-id", protocol, "--group-protocol", protocol],
+        ]
+        .concat();
+        let args = [&args[..], &["--verbose", "--reset-policy", "earliest"]].concat();
+        let printed = prints(bench, "verifiable-consumer", class, &args)?;
+        let records = printed
+            .lines()
+            .filter(|line| line.contains("\"record_data\""));
+        ensure!(records.count() == 200, "{printed}");
+        ensure!(printed.contains("\"shutdown_complete\""), "{printed}");
+    }
     Ok(())
 }
 

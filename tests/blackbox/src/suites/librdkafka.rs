@@ -26,7 +26,32 @@ pub const SUITE: Suite = Suite {
               `group.initial.rebalance.delay.ms=3000`",
     tests: || CASES.iter().map(|case| case.name).collect(),
     skipped: SKIPPED,
-    run: || in_parallel(WIDTH, CASES, run),
+    run: || in_parallel(WIDTH, CASES, |case| run(case, "classic")),
+};
+
+/// The tests of consumers again, with `group.protocol=consumer`.
+pub const CONSUMER_SUITE: Suite = Suite {
+    id: "librdkafka-consumer",
+    client: "librdkafka with the consumer protocol",
+    what: "test-runner: consumers, groups, offsets, transactions",
+    further: "Each test must send ConsumerGroupHeartbeat and no JoinGroup",
+    tests: || CONSUMER_CASES.iter().map(|case| case.name).collect(),
+    skipped: &[
+        (
+            "0045 do_test_resubscribe_with_regex",
+            "expects the topics of a regex in a second assignment; here they are in the first",
+        ),
+        (
+            "0118",
+            "fails when its second consumer happens to join first",
+        ),
+        (
+            "0153",
+            "is marked as local, and the runner leaves such tests out",
+        ),
+    ],
+    run: || in_parallel(WIDTH, CONSUMER_CASES, |case| run(case, "consumer")),
+    ..SUITE
 };
 
 /// A test of the runner, or a part of one.
@@ -129,6 +154,7 @@ const CASES: &[Case] = &[
     case("0081 do_test_DeleteTopics", 2),
     case("0081 do_test_CreatePartitions", 2),
     case("0081 do_test_DescribeConfigs:", 2),
+    case("0081 do_test_DescribeConfigs_groups", 2),
     case("0081 do_test_DeleteRecords", 4),
     case("0081 do_test_DeleteGroups", 4),
     case("0081 do_test_ListConsumerGroups", 8),
@@ -137,16 +163,51 @@ const CASES: &[Case] = &[
     case("0081 do_test_ListOffsets", 4),
 ];
 
+const CONSUMER_CASES: &[Case] = &[
+    case("0113 subscription_variation: 0", 2),
+    case("0113 subscription_variation: 1", 2),
+    case("0113 subscription_variation: 2", 2),
+    with("0103", 13, VIRTUAL),
+    case("0045 do_test_regex", 1),
+    case("0045 do_test_subscribe_many_updates", 2),
+    case("0102", 1),
+    case("0113 s_subscribe_when_rebalancing", 6),
+    case("0113 t_max_poll_interval_exceeded", 3),
+    case("0113 v_commit_during_rebalance", 3),
+    case("0026", 4),
+    case("0137", 6),
+    case("0122", 2),
+    case("0033", 0),
+    case("0113 b_subscribe_with_cb_test", 1),
+    case("0113 c_subscribe_no_cb_test", 2),
+    case("0113 d_change_subscription_add_topic", 2),
+    case("0113 e_change_subscription_remove_topic", 2),
+    case("0113 n_wildcard", 1),
+    case("0081 do_test_ListConsumerGroupOffsets", 12),
+    case("0081 do_test_AlterConsumerGroupOffsets", 8),
+    case("0081 do_test_DeleteConsumerGroupOffsets", 6),
+    case("0018", 3),
+    case("0050", 3),
+    case("0030", 9),
+    case("0113 f_assign_call_cooperative", 1),
+    case("0113 h_delete_topic", 1),
+    case("0113 i_delete_topic_2", 1),
+    case("0113 j_delete_topic_no_rb_callback", 1),
+    case("0113 k_add_partition", 1),
+    case("0113 l_unsubscribe", 1),
+    case("0113 m_unsubscribe_2", 1),
+    case("0113 x_incremental_rebalances", 1),
+    case("0056", 0),
+    case("0081 do_test_DeleteGroups", 4),
+    case("0081 do_test_ListConsumerGroups", 8),
+];
+
 const SKIPPED: &[(&str, &str)] = &[
     (
         "0045, 0107 and others in the scenario noautocreate",
         "not attempted",
     ),
     ("0081 do_test_CreateTopics", "not attempted"),
-    (
-        "0081 do_test_DescribeConfigs_groups",
-        "describes group configs, which belong to the consumer protocol (KIP-848)",
-    ),
     (
         "0081 do_test_CreateAcls, do_test_DescribeAcls, do_test_DeleteAcls",
         "require an authorizer",
@@ -157,7 +218,7 @@ const SKIPPED: &[(&str, &str)] = &[
     ),
     (
         "0081 do_test_AlterConfigs, do_test_IncrementalAlterConfigs",
-        "set group configs, which belong to the consumer protocol (KIP-848)",
+        "set a Kerberos config on the broker, which is rejected",
     ),
     (
         "0092",
@@ -166,13 +227,9 @@ const SKIPPED: &[(&str, &str)] = &[
     ("0109", "requires an authorizer"),
     ("0113 o_java_interop", "compiles its own Java program"),
     ("0127", "depends on timing; also fails on Kafka under load"),
-    (
-        "0153",
-        "skips itself unless the consumer protocol (KIP-848) is used",
-    ),
 ];
 
-fn run(case: &Case) -> anyhow::Result<Outcome> {
+fn run(case: &Case, protocol: &str) -> anyhow::Result<Outcome> {
     let runner = installed(RUNNER, "librdkafka")?;
     let settings = [SUITE.settings, case.settings].concat();
     let bench = Bench::start(case.name, &settings)?;
@@ -191,6 +248,7 @@ fn run(case: &Case) -> anyhow::Result<Outcome> {
     command.current_dir(&tests);
     command.env("TESTS", number).env("RDKAFKA_TEST_CONF", conf);
     command.env("TEST_KAFKA_VERSION", "4.1.0");
+    command.env("TEST_CONSUMER_GROUP_PROTOCOL", protocol);
     command.env("BROKERS", &address);
     let libraries = ["src", "src-cpp"].map(|dir| tests.join("..").join(dir));
     command.env("LD_LIBRARY_PATH", std::env::join_paths(libraries)?);
@@ -199,7 +257,8 @@ fn run(case: &Case) -> anyhow::Result<Outcome> {
     }
     let ended = bench.execute("runner", command, LIMIT)?;
     let mut outcome = Outcome::default();
-    match complaint(case, number, &ended) {
+    let fallback = bench.fallback()?.filter(|_| protocol == "consumer");
+    match complaint(case, number, &ended).or(fallback) {
         None => {
             outcome.passed.insert(case.name.to_owned());
         }

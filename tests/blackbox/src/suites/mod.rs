@@ -44,9 +44,10 @@ pub struct Suite {
 }
 
 /// All suites, in the order of the page.
-pub const ALL: [Suite; 7] = [
+pub const ALL: [Suite; 8] = [
     kafka_tools::SUITE,
     librdkafka::SUITE,
+    librdkafka::CONSUMER_SUITE,
     rust_rdkafka::SUITE,
     franz_go::SUITE,
     kafka_python::SUITE,

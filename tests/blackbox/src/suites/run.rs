@@ -102,6 +102,20 @@ impl Bench {
         })
     }
 
+    /// Why the clients did not use the consumer protocol alone, if they did not.
+    pub(super) fn fallback(&self) -> anyhow::Result<Option<String>> {
+        let address = self.gateway.admin_address();
+        let metrics = crate::http::call(&address, "GET", "/metrics", None, &[])?.body;
+        let was_sent = |api| {
+            let series = format!("fencepost_requests_total{{api=\"{api}\"}} ");
+            metrics
+                .lines()
+                .any(|it| it.strip_prefix(&series).is_some_and(|count| count != "0"))
+        };
+        let sent = ["ConsumerGroupHeartbeat", "JoinGroup"].map(was_sent);
+        Ok((sent != [true, false]).then(|| format!("ConsumerGroupHeartbeat, JoinGroup: {sent:?}")))
+    }
+
     /// Ends the gateway. Of a run that failed the directory is kept, and named in every failure,
     /// with the last lines of the gateway's log.
     pub(super) fn end(self, mut outcome: Outcome) -> anyhow::Result<Outcome> {

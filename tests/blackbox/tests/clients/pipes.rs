@@ -32,6 +32,7 @@ fn pass(version: u8) -> anyhow::Result<()> {
         seed: kill_seed()?,
         lasting: Duration::ZERO,
         store: None,
+        is_shared: false,
     };
     play(kind, scenario)
 }
@@ -70,6 +71,7 @@ fn librdkafka_and_java_through_a_kill() -> anyhow::Result<()> {
         seed: kill_seed()?,
         lasting: Duration::ZERO,
         store: None,
+        is_shared: false,
     };
     play(Kind::from_env()?, scenario)
 }
@@ -90,6 +92,7 @@ fn outages(clients: &'static [Client], version: u8, seconds: u16) -> anyhow::Res
         seed: kill_seed()?,
         lasting: Duration::from_secs(seconds.into()),
         store: None,
+        is_shared: false,
     })
 }
 
@@ -111,6 +114,25 @@ fn three_brokers_for_ten_minutes_with_version_1() -> anyhow::Result<()> {
 #[ignore = "stage cluster: takes ten minutes"]
 fn three_brokers_for_ten_minutes_with_version_2() -> anyhow::Result<()> {
     on_three_brokers(THREE, 2, 600)
+}
+
+/// The members of one group are killed as often as the brokers.
+fn in_one_consumer_group(clients: &'static [Client], seconds: u16) -> anyhow::Result<()> {
+    let mut scenario = outages(clients, 2, seconds)?;
+    (scenario.is_shared, scenario.client_kills) = (true, scenario.broker_kills);
+    play(Kind::Cluster, scenario)
+}
+
+#[test]
+#[ignore = "stage exactly-once: needs librdkafka and a JVM"]
+fn three_brokers_with_the_consumer_protocol() -> anyhow::Result<()> {
+    in_one_consumer_group(&THREE[..2], 45)
+}
+
+#[test]
+#[ignore = "stage cluster: takes ten minutes"]
+fn three_brokers_for_ten_minutes_with_the_consumer_protocol() -> anyhow::Result<()> {
+    in_one_consumer_group(THREE, 600)
 }
 
 /// The server is killed once, and then the broker.

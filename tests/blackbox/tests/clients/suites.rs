@@ -34,6 +34,12 @@ fn librdkafka() -> anyhow::Result<()> {
 
 #[test]
 #[ignore = "stage suites: needs real clients"]
+fn librdkafka_with_the_consumer_protocol() -> anyhow::Result<()> {
+    check(librdkafka::CONSUMER_SUITE)
+}
+
+#[test]
+#[ignore = "stage suites: needs real clients"]
 fn rust_rdkafka() -> anyhow::Result<()> {
     check(rust_rdkafka::SUITE)
 }

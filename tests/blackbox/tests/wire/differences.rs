@@ -138,6 +138,28 @@ pub(crate) const KNOWN_DIFFERENCES: &[(&str, &str)] = &[
         "If OffsetFetch names a partition more than once, the response lists it once, which bounds \
          the response size. Kafka lists each occurrence.",
     ),
+    (
+        "unstable-offset",
+        "From OffsetFetch v8 on, UNSTABLE_OFFSET_COMMIT (88) comes with the offset -1000, which \
+         makes librdkafka ask again. With Kafka's -1, it applies `auto.offset.reset` if its \
+         assignment changes meanwhile.",
+    ),
+    // Consumer groups
+    (
+        "repeated-static-join",
+        "A static member that repeats its join with the same member id, after a lost response, is \
+         accepted. Kafka returns the fatal UNRELEASED_INSTANCE_ID (111).",
+    ),
+    (
+        "interval-while-waiting",
+        "A member that waits for its assignment is told to send its next heartbeat within 500 ms. \
+         Kafka always returns the configured interval.",
+    ),
+    (
+        "sticky-user-data",
+        "A running group of librdkafka's `cooperative-sticky` consumers can be upgraded. Kafka \
+         returns GROUP_ID_NOT_FOUND (69), because their assignments have user data.",
+    ),
     // Topics and configs
     (
         "auto-creation-at-once",
@@ -227,6 +249,9 @@ fn every_difference_is_tested() {
         include_str!("broker_configs.rs"),
         include_str!("compression.rs"),
         include_str!("configs.rs"),
+        include_str!("consumer_groups/members.rs"),
+        include_str!("consumer_groups/migration.rs"),
+        include_str!("consumer_groups/offsets.rs"),
         include_str!("damage.rs"),
         include_str!("describe.rs"),
         include_str!("errors.rs"),

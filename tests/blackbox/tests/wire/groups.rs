@@ -15,7 +15,7 @@ use kafka_protocol::messages::{
     ListGroupsResponse, SyncGroupRequest, SyncGroupResponse, UpdateFeaturesRequest,
 };
 
-use crate::kit::{Target, on_kafka, skipped_on_kafka, text};
+use crate::kit::{Target, skipped_on_kafka, text};
 
 pub(crate) fn group_id(group: &str) -> GroupId {
     GroupId(text(group))
@@ -739,7 +739,7 @@ async fn a_broker_that_stops_sends_waiting_members_away() {
     assert_eq!(sent_away.error_code, 16);
 }
 
-/// Sets Kafka's `group.version`, which is 0 here, to 0.
+/// Sets `group.version` to 0.
 async fn without_consumer_protocol(client: &mut RawClient) {
     let update = FeatureUpdateKey::default()
         .with_feature(text("group.version"))
@@ -789,9 +789,7 @@ fn newer_heartbeat(version: i16) -> ConsumerGroupHeartbeatRequest {
 async fn the_consumer_protocol_is_refused_without_its_feature() {
     let target = Target::start(&[]);
     let mut client = connect(&target, "newer").await;
-    if on_kafka() {
-        without_consumer_protocol(&mut client).await;
-    }
+    without_consumer_protocol(&mut client).await;
     for version in 0..=1 {
         let answer = client.call(&newer_heartbeat(version), version).await;
         let answer = answer.unwrap();

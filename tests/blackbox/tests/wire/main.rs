@@ -18,6 +18,7 @@ mod compaction;
 mod compression;
 mod configs;
 mod console;
+mod consumer_groups;
 mod damage;
 mod describe;
 mod differences;

@@ -37,6 +37,7 @@ fn hold_with(moves: &[Move], change: impl Fn(&mut Plan, &mut Script)) -> String 
         churn: 0,
         committers: 1,
         members: 0,
+        consumers: 0,
         txn_clients: 1,
         txns: 25,
         txn_timeout_ms: 5_000,

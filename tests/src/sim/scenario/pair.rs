@@ -9,6 +9,8 @@ use std::sync::Arc;
 use coordinator::machine::group::GroupError;
 use coordinator::machine::txn::TxnError;
 use coordinator::service::groups::Route;
+
+use crate::sim::groups::consumers;
 use coordinator::slot_hash::fnv1a32;
 use coordinator::volume::format::{self, AssignmentFile, BrokerEntry, Format, SlotEntry};
 use coordinator::volume::layout::Place;
@@ -206,7 +208,8 @@ impl Director {
     pub(super) fn groups(&self) -> impl Iterator<Item = String> + use<> {
         let committed = (0..self.cluster.plan.committers).map(groups::simple);
         let shared = (self.cluster.plan.members > 0).then(|| groups::SHARED_GROUP.to_owned());
-        self.ids().chain(committed).chain(shared)
+        let consumers = (self.cluster.plan.consumers > 0).then(|| consumers::GROUP.to_owned());
+        self.ids().chain(committed).chain(shared).chain(consumers)
     }
 
     /// Brings a broker up on what it is assigned.

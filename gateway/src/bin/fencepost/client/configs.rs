@@ -12,9 +12,12 @@ use super::Client;
 use super::topics::text;
 use crate::output::{Failure, check_said};
 
-/// The resource types of topics and brokers.
+/// The resource types of topics, brokers and groups.
 pub(crate) const OF_TOPIC: i8 = 2;
 const OF_BROKER: i8 = 4;
+const OF_GROUP: i8 = 32;
+/// The source of a config that was set on a group.
+const SET_ON_GROUP: i8 = 8;
 /// Resources in one request.
 const AT_ONCE: usize = 500;
 
@@ -129,6 +132,26 @@ pub(crate) async fn of_a_broker(client: &mut Client) -> Result<Described, Failur
         }
     }
     outcome?.pop().ok_or_else(none)?.1
+}
+
+/// The configs that were set on a group, as `KEY=VALUE`.
+pub(crate) async fn set_on_group(client: &mut Client, group: &str) -> Result<Vec<String>, Failure> {
+    let resource = DescribeConfigsResource::default().with_resource_type(OF_GROUP);
+    let resource = resource
+        .with_resource_name(text(group))
+        .with_configuration_keys(None);
+    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    let mut set = Vec::new();
+    for result in client.call(None, |_| request).await?.results {
+        let what = || format!("configs of group {group}");
+        check_said(result.error_code, result.error_message.as_ref(), what)?;
+        let own = result
+            .configs
+            .iter()
+            .filter(|it| it.config_source == SET_ON_GROUP);
+        set.extend(own.map(|it| format!("{}={}", it.name, it.value.as_deref().unwrap_or(""))));
+    }
+    Ok(set)
 }
 
 /// Describes topics or, given its address, a broker.

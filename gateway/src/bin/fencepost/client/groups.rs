@@ -2,15 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use kafka_protocol::messages::describe_groups_response::DescribedGroup;
+use kafka_protocol::messages::consumer_protocol_assignment::TopicPartition;
+use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::{
-    DescribeGroupsRequest, GroupId, ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest,
-    OffsetFetchResponse, TopicName,
+    ApiKey, ConsumerGroupDescribeRequest, ConsumerProtocolAssignment, DescribeGroupsRequest,
+    GroupId, ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest, OffsetFetchResponse,
+    TopicName,
 };
+use kafka_protocol::protocol::Encodable as _;
 use serde::Serialize;
 
 use super::topics::{Place, text};
@@ -19,10 +22,12 @@ use crate::output::{Failure, check};
 
 /// GROUP_ID_NOT_FOUND, as DescribeGroups v6 says it.
 const NOT_FOUND: i16 = 69;
+/// UNSUPPORTED_VERSION, from a broker whose `group.version` is 0.
+const PROTOCOL_OFF: i16 = 35;
 /// Versions by which topics have names: later ones have ids.
 const COMMIT_BY_NAME: i16 = 9;
 
-/// The group as its coordinator sees it. One that is not there is in state Dead, without an error.
+/// A group of either type as its coordinator sees it. A missing one is in state Dead.
 pub(crate) async fn describe(client: &mut Client, group: &str) -> Result<DescribedGroup, Failure> {
     let answer = client
         .call_coordinator(
@@ -31,14 +36,68 @@ pub(crate) async fn describe(client: &mut Client, group: &str) -> Result<Describ
             |answer| answer.groups.first().map_or(0, |group| group.error_code),
         )
         .await?;
-    let what = || format!("group {group}");
     let described = answer.groups.into_iter().next();
     let missing = || Failure::Refused(format!("the response omits group {group}"));
     let described = described.ok_or_else(missing)?;
     if described.error_code != NOT_FOUND {
-        check(described.error_code, what)?;
+        check(described.error_code, || format!("group {group}"))?;
+    }
+    if described.group_state.as_str() == "Dead" {
+        return Ok(describe_consumers(client, group)
+            .await?
+            .unwrap_or(described));
     }
     Ok(described)
+}
+
+/// A consumer group (KIP-848) in the form of a classic one.
+async fn describe_consumers(
+    client: &mut Client,
+    group: &str,
+) -> Result<Option<DescribedGroup>, Failure> {
+    let (_, coordinator) = client.coordinator(Key::Group(group)).await?;
+    let versions = client.versions(&coordinator).await?;
+    if !versions.contains_key(&(ApiKey::ConsumerGroupDescribe as i16)) {
+        return Ok(None);
+    }
+    let answer = client
+        .call_coordinator(
+            Key::Group(group),
+            |_| ConsumerGroupDescribeRequest::default().with_group_ids(vec![text(group).into()]),
+            |answer| answer.groups.first().map_or(0, |group| group.error_code),
+        )
+        .await?;
+    let mut groups = answer.groups.into_iter();
+    let Some(found) = groups.find(|it| !matches!(it.error_code, NOT_FOUND | PROTOCOL_OFF)) else {
+        return Ok(None);
+    };
+    check(found.error_code, || format!("group {group}"))?;
+    let members = found.members.into_iter().map(|it| {
+        let topics = it.assignment.topic_partitions.into_iter().map(|it| {
+            TopicPartition::default()
+                .with_topic(it.topic_name)
+                .with_partitions(it.partitions)
+        });
+        let assignment = ConsumerProtocolAssignment::default();
+        // Version 0 comes first. What was just decoded can be encoded.
+        let mut bytes = vec![0, 0];
+        (assignment
+            .with_assigned_partitions(topics.collect())
+            .encode(&mut bytes, 0))
+        .unwrap_or_default();
+        DescribedGroupMember::default()
+            .with_member_id(it.member_id)
+            .with_group_instance_id(it.instance_id)
+            .with_client_id(it.client_id)
+            .with_client_host(it.client_host)
+            .with_member_assignment(bytes.into())
+    });
+    let described = DescribedGroup::default().with_members(members.collect());
+    Ok(Some(
+        described
+            .with_group_state(found.group_state)
+            .with_protocol_data(found.assignor_name),
+    ))
 }
 
 /// An offset that a group has committed.

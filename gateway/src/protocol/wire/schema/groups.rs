@@ -1,7 +1,8 @@
 //! Requests of groups.
 
 use super::{
-    BOOLEAN, BYTES, ELEMENTS, INT32, Kind, Message, STRING, Struct, UUID, always, since, until,
+    BOOLEAN, BYTES, ELEMENTS, ELEMENTS_DATA, INT32, Kind, Message, STRING, Struct, UUID, always,
+    since, until,
 };
 
 pub(super) static JOIN_GROUP: Message = Message {
@@ -125,7 +126,7 @@ pub(super) static DELETE_GROUPS: Message = Message {
 
 pub(super) static CONSUMER_GROUP_HEARTBEAT: Message = Message {
     flexible_from: 0,
-    element_limit: ELEMENTS,
+    element_limit: ELEMENTS_DATA,
     body: Struct {
         fields: &[
             always(STRING),                                // group_id

@@ -14,11 +14,15 @@ const MANY_KILLS: usize = 20;
 /// Kills of the broker in every other group.
 const KILLS: usize = 6;
 
+fn pass(clients: &'static [Client], kills: usize) -> anyhow::Result<()> {
+    play(clients, kills, false)
+}
+
 #[expect(
     clippy::print_stdout,
     reason = "the seed, and what a run found, for who reads the log"
 )]
-fn pass(clients: &'static [Client], kills: usize) -> anyhow::Result<()> {
+fn play(clients: &'static [Client], kills: usize, is_rolling: bool) -> anyhow::Result<()> {
     let kind = Kind::from_env()?;
     let kills = match kind {
         Kind::Fencepost | Kind::Cluster => kills,
@@ -29,6 +33,7 @@ fn pass(clients: &'static [Client], kills: usize) -> anyhow::Result<()> {
         clients,
         kills,
         seed,
+        is_rolling,
     };
     let dir = tempfile::Builder::new().prefix("groups-").tempdir()?;
     let named = format!("{clients:?}, {kills} kills, FENCEPOST_FLIGHTS_SEED={seed}");
@@ -130,4 +135,39 @@ fn aiokafka_roundrobin() -> anyhow::Result<()> {
 #[ignore = "stage clients: needs real clients"]
 fn kafkajs() -> anyhow::Result<()> {
     pass(&[Client::Kafkajs], MANY_KILLS)
+}
+
+const JAVA: Client = Client::Java("consumer");
+const RDKAFKA: Client = Client::Rdkafka("consumer");
+const FRANZ_GO: Client = Client::FranzGo("consumer");
+
+#[test]
+#[ignore = "stage clients: needs real clients"]
+fn three_clients_with_the_consumer_protocol() -> anyhow::Result<()> {
+    pass(&[JAVA, RDKAFKA, FRANZ_GO], MANY_KILLS)
+}
+
+#[test]
+#[ignore = "stage clients: needs real clients"]
+fn eager_members_roll_to_the_consumer_protocol_and_back() -> anyhow::Result<()> {
+    const OLD: [Client; 2] = [Client::Java("range"), Client::Rdkafka("range")];
+    play(
+        &[OLD[0], OLD[1], JAVA, RDKAFKA, OLD[0], OLD[1]],
+        KILLS,
+        true,
+    )
+}
+
+#[test]
+#[ignore = "stage clients: needs real clients"]
+fn cooperative_members_roll_to_the_consumer_protocol_and_back() -> anyhow::Result<()> {
+    const OLD: [Client; 2] = [
+        Client::Rdkafka("cooperative-sticky"),
+        Client::Java("cooperative-sticky"),
+    ];
+    play(
+        &[OLD[0], OLD[1], FRANZ_GO, JAVA, OLD[0], OLD[1]],
+        KILLS,
+        true,
+    )
 }

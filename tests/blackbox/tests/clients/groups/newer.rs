@@ -1,6 +1,5 @@
-//! Clients that are told to use the protocol by which the coordinator assigns (KIP-848), which is
-//! not offered: each must say so, and at once, or go on with the classic protocol, instead of
-//! waiting for partitions.
+//! Clients that ask for the consumer protocol (KIP-848) while `group.version` is 0. Each must say
+//! so at once, or go on with the classic protocol, instead of waiting for partitions.
 
 use std::process::Command;
 use std::time::Duration;
@@ -16,7 +15,9 @@ const PATIENCE: Duration = Duration::from_mins(4);
 /// A broker with the topic `t`.
 fn broker(dir: &std::path::Path) -> anyhow::Result<Gateway> {
     let options = GatewayOptions {
-        overrides: vec!["group.initial.rebalance.delay.ms=0".to_owned()],
+        overrides: ["group.initial.rebalance.delay.ms=0", "group.version=0"]
+            .map(String::from)
+            .into(),
         ..GatewayOptions::default()
     };
     let gateway = Gateway::start(&dir.join("data"), &options)?;

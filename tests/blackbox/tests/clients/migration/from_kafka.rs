@@ -172,9 +172,9 @@ async fn kafka_is_mirrored_into_three_brokers_through_kills() {
         "",
     );
     expect_text(
-        1,
+        0,
         &format!("assess {from}"),
-        &["blocks: group new: KIP-848"],
+        &["the consumer protocol is supported"],
     );
 }
 

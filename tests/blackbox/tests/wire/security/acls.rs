@@ -93,6 +93,55 @@ async fn what_is_denied_is_left_out_and_the_rest_is_served() {
 }
 
 #[tokio::test]
+async fn a_consumer_group_reveals_only_topics_that_may_be_described() {
+    let refresh = ("group.consumer.regex.refresh.interval.ms", "10000");
+    let (target, secured) = start(&["ann", "bob"], &[refresh]);
+    target.with_topic("t-hidden", 2).await;
+    let mut admin = target.with_topic("t-open", 1).await;
+    let rights = [
+        ("ann", (GROUP, "g", READ)),
+        ("bob", (GROUP, "g", READ)),
+        ("ann", (TOPIC, "t-open", READ)),
+    ];
+    allow(&mut admin, &rights).await;
+    commit(&mut admin, "g", "t-open").await;
+    let mut ann = secured.connect("ann").await;
+    let join = request!(ConsumerGroupHeartbeatRequest: group_id = n("g"), member_id = n("a"),
+        rebalance_timeout_ms = 60_000, subscribed_topic_regex = Some(n("t-.*")),
+        topic_partitions = Some(vec![]));
+    let mut next_after = async |before: usize| {
+        let mut pace = tokio::time::interval(Duration::from_millis(100));
+        for _ in 0..600 {
+            pace.tick().await;
+            let assignment = ann.call(&join, 1).await.unwrap().assignment.unwrap();
+            let count = assignment
+                .topic_partitions
+                .iter()
+                .map(|it| it.partitions.len())
+                .sum();
+            if count != before {
+                return count;
+            }
+        }
+        before
+    };
+    assert_eq!(next_after(0).await, 1);
+    let describe = request!(ConsumerGroupDescribeRequest: group_ids = vec![n("g")]);
+    let described = secured
+        .connect("bob")
+        .await
+        .call(&describe, 1)
+        .await
+        .unwrap();
+    assert_eq!(
+        (codes(&described), described.groups[0].members.len()),
+        (vec![29], 0)
+    );
+    allow(&mut admin, &[("ann", (TOPIC, "t-hidden", DESCRIBE))]).await;
+    assert_eq!(next_after(1).await, 3);
+}
+
+#[tokio::test]
 async fn creating_needs_create_and_shows_no_configs_without_a_right_to_them() {
     let (target, secured) = start(&["ann"], &[]);
     let mut admin = target.connect().await;

@@ -109,10 +109,9 @@ async fn a_level_is_changed_and_kept() {
 
 /// Here it is the only level: groups are those of the classic protocol.
 #[tokio::test]
-async fn the_level_of_groups_is_0() {
+async fn the_level_of_groups_can_be_lowered_to_0() {
     let target = Target::start(&[]);
     let mut client = target.connect().await;
-    let highest = i16::from(on_kafka());
     let request = ApiVersionsRequest::default()
         .with_client_software_name(text("wire"))
         .with_client_software_version(text("1"));
@@ -120,9 +119,9 @@ async fn the_level_of_groups_is_0() {
     let mut supported = answer.supported_features.iter();
     let supported = supported.find(|feature| feature.name.as_str() == "group.version");
     let supported = supported.map(|feature| (feature.min_version, feature.max_version));
-    assert_eq!(supported, Some((0, highest)));
+    assert_eq!(supported, Some((0, 1)));
     for (level, kind, code) in [
-        (highest + 1, UPGRADE, 95),
+        (2, UPGRADE, 95),
         (-1, SAFE_DOWNGRADE, 95),
         (0, SAFE_DOWNGRADE, 0),
         (0, SAFE_DOWNGRADE, 0),

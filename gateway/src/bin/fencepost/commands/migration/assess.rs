@@ -15,6 +15,7 @@ use super::{TIMEOUT_MS, counted, incomplete};
 use crate::client::batches::split;
 use crate::client::configs::{self, Described};
 use crate::client::ends::Isolation;
+use crate::client::groups;
 use crate::client::remote::{Remote, all};
 use crate::client::security::Security;
 use crate::client::topics::{Cluster, Place};
@@ -22,10 +23,14 @@ use crate::client::{Client, Connect};
 use crate::output::{Failure, check};
 
 /// Broker configs that applications depend on.
-const BROKER_KEYS: [&str; 6] = [
+const BROKER_KEYS: [&str; 10] = [
     "transaction.max.timeout.ms",
     "group.min.session.timeout.ms",
     "group.max.session.timeout.ms",
+    "group.consumer.session.timeout.ms",
+    "group.consumer.heartbeat.interval.ms",
+    "group.consumer.assignors",
+    "group.consumer.max.size",
     "offsets.retention.minutes",
     "auto.create.topics.enable",
     "num.partitions",
@@ -125,14 +130,11 @@ impl Assess {
                 continue;
             }
             let found = match (listed.kind.to_ascii_lowercase().as_str(), offsets) {
-                ("consumer", _) => Ok((
-                    Level::Fail,
-                    "KIP-848 is not supported; set group.protocol=classic".to_owned(),
-                )),
-                ("" | "classic", Some(Err(why))) => Err(why.clone()),
+                ("" | "classic" | "consumer", Some(Err(why))) => Err(why.clone()),
                 ("" | "classic", _) => {
                     Ok((Level::Pass, "the classic protocol is supported".to_owned()))
                 }
+                ("consumer", _) => assignor(source, name).await,
                 (kind, _) => Ok((Level::Fail, format!("{kind} groups are not supported"))),
             };
             add(
@@ -141,9 +143,32 @@ impl Assess {
                 "protocol",
                 found.map(|it| vec![it]),
             );
+            if listed.kind.eq_ignore_ascii_case("consumer") {
+                let set = configs::set_on_group(&mut source.client, name).await;
+                let note = |it| {
+                    (
+                        Level::Note,
+                        format!("{it} is not copied; set it on Fencepost"),
+                    )
+                };
+                let notes = set.map(|set| set.into_iter().map(note).collect());
+                add(report, &format!("group {name}"), "configs", notes);
+            }
         }
         Ok(())
     }
+}
+
+/// Whether Fencepost has the assignor of a consumer group.
+async fn assignor(source: &mut Remote, group: &str) -> Result<(Level, String), Failure> {
+    let described = source.persist(async |it| groups::describe(it, group).await);
+    Ok(match described.await?.protocol_data.as_str() {
+        "" | "uniform" | "range" => (Level::Pass, "the consumer protocol is supported".to_owned()),
+        other => (
+            Level::Fail,
+            format!("the assignor {other} is missing; use uniform or range"),
+        ),
+    })
 }
 
 fn replication(cluster: &Cluster) -> Vec<(Level, String)> {

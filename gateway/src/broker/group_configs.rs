@@ -1,0 +1,56 @@
+//! The configs of single groups. They are stored and distributed with the configs of brokers.
+
+use coordinator::service::cluster::Configs;
+use coordinator::service::groups::GROUP_CONFIGS_PREFIX;
+
+use super::{Broker, TopicError};
+use crate::config::groups::check_group;
+
+/// The most that the configs of all groups take in `cluster.json`, which is half of its limit.
+const BYTES_MAX: usize = 512 << 10;
+
+impl Broker {
+    /// The groups that have configs.
+    pub(crate) fn configured_groups(&self) -> Vec<String> {
+        let all = self.catalogue.broker_configs();
+        let groups = all
+            .keys()
+            .filter_map(|it| it.strip_prefix(GROUP_CONFIGS_PREFIX));
+        groups.map(str::to_owned).collect()
+    }
+
+    pub(crate) fn group_configs(&self, group: &str) -> Configs {
+        let all = self.catalogue.broker_configs();
+        (all.get(&format!("{GROUP_CONFIGS_PREFIX}{group}")).cloned()).unwrap_or_default()
+    }
+
+    /// Changes the configs of a group, which need not exist; with `validate_only` only checks. They
+    /// are durable and in force when it returns.
+    pub(crate) async fn alter_group_configs(
+        &self,
+        group: &str,
+        change: impl FnOnce(&Configs) -> Result<Configs, TopicError> + Send,
+        validate_only: bool,
+    ) -> Result<(), TopicError> {
+        let _one_at_a_time = self.hosted.changing.lock().await;
+        let current = self.group_configs(group);
+        let configs = change(&current)?;
+        check_group(self.groups().consumer_config(), &configs)
+            .map_err(TopicError::InvalidConfig)?;
+        let name = format!("{GROUP_CONFIGS_PREFIX}{group}");
+        let all = self.catalogue.broker_configs();
+        let others = all
+            .iter()
+            .filter(|it| it.0.starts_with(GROUP_CONFIGS_PREFIX) && *it.0 != name);
+        let after: Vec<_> = others.chain([(&name, &configs)]).collect();
+        if !configs.is_empty() && serde_json::to_vec(&after).is_ok_and(|it| it.len() > BYTES_MAX) {
+            let why = format!("The configs of all groups must not exceed {BYTES_MAX} bytes.");
+            return Err(TopicError::InvalidConfig(why));
+        }
+        if validate_only || configs == current {
+            return Ok(());
+        }
+        self.make_way().await;
+        self.catalogue.alter_broker_configs(name, configs).await
+    }
+}

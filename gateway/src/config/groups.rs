@@ -1,0 +1,174 @@
+//! The settings of groups, and the configs that a single group may have.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use coordinator::machine::group::classic::ClassicConfig;
+use coordinator::machine::group::consumer::{Assignor, ConsumerConfig, Timing};
+use coordinator::service::groups::{GroupConfig, OffsetConfig};
+
+use super::{ConfigError, Settings};
+
+const PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
+const ASSIGNORS: &str = "group.consumer.assignors";
+
+pub(super) fn groups(settings: &Settings) -> Result<GroupConfig, ConfigError> {
+    consumer(settings)?;
+    let min_session_timeout_ms = settings.number("group.min.session.timeout.ms")?;
+    let max_session_timeout_ms = settings.number("group.max.session.timeout.ms")?;
+    if min_session_timeout_ms > max_session_timeout_ms {
+        let allowed = "at least group.min.session.timeout.ms";
+        return Err(settings.refuse("group.max.session.timeout.ms", allowed));
+    }
+    Ok(GroupConfig {
+        classic: ClassicConfig {
+            initial_rebalance_delay_ms: settings.number("group.initial.rebalance.delay.ms")?,
+            min_session_timeout_ms,
+            max_session_timeout_ms,
+            max_size: settings.number("group.max.size")?,
+            ..ClassicConfig::default()
+        },
+        offsets: OffsetConfig {
+            metadata_max_bytes: settings.number("offset.metadata.max.bytes")?,
+            retention_ms: settings.number::<i64>("offsets.retention.minutes")? * 60_000,
+            retention_check_interval: Duration::from_millis(
+                settings.number("offsets.retention.check.interval.ms")?,
+            ),
+            producer_id_expiration_ms: settings.number("producer.id.expiration.ms")?,
+        },
+        ..GroupConfig::default()
+    })
+}
+
+/// The highest level of `group.version` that the settings allow.
+pub(crate) fn version_max(settings: &Settings) -> i16 {
+    let protocols = settings.get(PROTOCOLS).value;
+    let is_listed = entries(&protocols).any(|it| it.eq_ignore_ascii_case("consumer"));
+    i16::from(is_listed && settings.get("group.version").value != "0")
+}
+
+/// The `group.consumer.*` keys.
+pub(crate) fn consumer(settings: &Settings) -> Result<ConsumerConfig, ConfigError> {
+    let known = ["classic", "consumer", "share", "streams"];
+    if entries(&settings.get(PROTOCOLS).value).any(|it| !known.contains(&&*it.to_lowercase())) {
+        return Err(settings.refuse(PROTOCOLS, "a list of classic, consumer, share and streams"));
+    }
+    let mut config = ConsumerConfig::default();
+    let mut values = config.timing.values();
+    for (place, name) in Timing::CONFIGS.into_iter().enumerate() {
+        let [key, min, max] = broker_keys(name);
+        config.bounds[place] = settings.number(&min)?..=settings.number(&max)?;
+        values[place] = settings.number(&key)?;
+        check_bounds(&config, place, values[place]).map_err(|it| settings.refuse(&key, it))?;
+    }
+    config.timing = values.into();
+    if config.timing.heartbeat_interval_ms >= config.timing.session_timeout_ms {
+        let allowed = "less than group.consumer.session.timeout.ms";
+        return Err(settings.refuse("group.consumer.heartbeat.interval.ms", allowed));
+    }
+    config.max_size = settings.number("group.consumer.max.size")?;
+    config.regex_refresh_ms = settings.number("group.consumer.regex.refresh.interval.ms")?;
+    let policy = "group.consumer.migration.policy";
+    (config.may_upgrade, config.may_downgrade) = match &*settings.get(policy).value.to_lowercase() {
+        "bidirectional" => (true, true),
+        "upgrade" => (true, false),
+        "downgrade" => (false, true),
+        "disabled" => (false, false),
+        _ => return Err(settings.refuse(policy, "bidirectional, upgrade, downgrade or disabled")),
+    };
+    let names = settings.get(ASSIGNORS).value;
+    if entries(&names).any(|it| assignor(it).is_none() && !it.contains('.')) {
+        return Err(settings.refuse(ASSIGNORS, "a list of uniform and range"));
+    }
+    let assignors: Vec<_> = entries(&names).filter_map(assignor).collect();
+    if !assignors.is_empty() {
+        config.assignors = assignors;
+    }
+    Ok(config)
+}
+
+/// One warning for each custom assignor.
+pub(super) fn warnings(settings: &Settings) -> Vec<String> {
+    let names = settings.get(ASSIGNORS).value;
+    let custom = entries(&names).filter(|it| assignor(it).is_none());
+    let warning =
+        |it| format!("{ASSIGNORS}: {it} is ignored because Java classes cannot be loaded");
+    custom.map(warning).collect()
+}
+
+/// Checks the configs of one group.
+pub(crate) fn check_group(
+    config: &ConsumerConfig,
+    configs: &BTreeMap<String, String>,
+) -> Result<(), String> {
+    for (name, value) in configs {
+        let place = Timing::CONFIGS.iter().position(|it| it == name);
+        let place = place.ok_or_else(|| format!("Unknown group config name: {name:.300}"))?;
+        let number = value.trim().parse().unwrap_or(u32::MAX);
+        check_bounds(config, place, number).map_err(|it| format!("{name} must be {it}"))?;
+    }
+    let timing = config.timing_of(configs);
+    let [session, heartbeat, _] = Timing::CONFIGS;
+    (timing.session_timeout_ms > timing.heartbeat_interval_ms)
+        .then_some(())
+        .ok_or_else(|| format!("{session} must be greater than {heartbeat}"))
+}
+
+/// The broker's keys for the default of a group config, its minimum and its maximum.
+pub(crate) fn broker_keys(name: &str) -> [String; 3] {
+    let name = name.trim_start_matches("consumer.");
+    ["", "min.", "max."].map(|bound| format!("group.consumer.{bound}{name}"))
+}
+
+/// The error completes "must be".
+fn check_bounds(config: &ConsumerConfig, place: usize, value: u32) -> Result<(), String> {
+    let (bounds, [_, min, max]) = (&config.bounds[place], broker_keys(Timing::CONFIGS[place]));
+    let (from, to) = (bounds.start(), bounds.end());
+    let allowed = || format!("an integer from {from} ({min}) to {to} ({max})");
+    bounds.contains(&value).then_some(()).ok_or_else(allowed)
+}
+
+/// By its name, or by the name of Kafka's class.
+fn assignor(name: &str) -> Option<Assignor> {
+    let class = name.strip_prefix("org.apache.kafka.coordinator.group.assignor.");
+    let short = class.and_then(|it| it.strip_suffix("Assignor"));
+    Assignor::named(&short.unwrap_or(name).to_lowercase())
+}
+
+fn entries(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|it| !it.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Origin;
+
+    fn with(key: &str, value: &str) -> Settings {
+        let mut settings = Settings::default();
+        settings.set(key, value, Origin::Library);
+        settings
+    }
+
+    #[test]
+    fn a_wrong_value_is_rejected_by_its_key() {
+        for (key, value) in [
+            (PROTOCOLS, "classic,consumr"),
+            (ASSIGNORS, "uniform,sticky"),
+            ("group.consumer.migration.policy", "sideways"),
+            ("group.consumer.session.timeout.ms", "10000"),
+            ("group.consumer.assignment.interval.ms", "15001"),
+        ] {
+            let error = groups(&with(key, value)).unwrap_err().to_string();
+            assert!(error.contains(key), "{error}");
+        }
+    }
+
+    #[test]
+    fn assignors_may_be_named_by_class() {
+        let classes = "com.example.Own, org.apache.kafka.coordinator.group.assignor.RangeAssignor";
+        let settings = with(ASSIGNORS, classes);
+        assert_eq!(consumer(&settings).unwrap().assignors, [Assignor::Range]);
+        assert_eq!(warnings(&settings).len(), 1);
+    }
+}

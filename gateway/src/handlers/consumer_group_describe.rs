@@ -1,0 +1,103 @@
+//! ConsumerGroupDescribe (key 69), versions 0 and 1. v1 member types.
+//!
+//! A classic group is not found, and clients then send DescribeGroups.
+//!
+//! Difference from Kafka: a group that is named twice is answered once.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use coordinator::machine::group::GroupError;
+use coordinator::machine::group::consumer::{Member, Partition, Roster, by_topic};
+use kafka_protocol::messages::consumer_group_describe_response as kp;
+use kafka_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
+
+use super::shared::operations;
+use super::{bounded, error_code, text};
+use crate::broker::Broker;
+use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+
+pub(crate) fn handle(
+    broker: &Arc<Broker>,
+    context: &RequestContext,
+    mut request: ConsumerGroupDescribeRequest,
+) -> Staged<ApiResponse> {
+    let mut seen = BTreeSet::new();
+    let is_on = broker.has_consumer_groups();
+    request
+        .group_ids
+        .retain(|group| !is_on || seen.insert(group.clone()));
+    bounded(broker, context, move |broker| {
+        let groups = request.group_ids.iter().map(|id| {
+            let mut group = one(broker, id, is_on).with_group_id(id.clone());
+            if request.include_authorized_operations && group.error_code == 0 {
+                group.authorized_operations = operations::GROUP;
+            }
+            group
+        });
+        let response = ConsumerGroupDescribeResponse::default().with_groups(groups.collect());
+        ApiResponse::ConsumerGroupDescribe(Box::new(response))
+    })
+}
+
+fn one(broker: &Broker, id: &str, is_on: bool) -> kp::DescribedGroup {
+    let group = kp::DescribedGroup::default();
+    if !is_on {
+        return group.with_error_code(error_code::NO_CONSUMER_PROTOCOL.code());
+    }
+    let (error, why) = match broker.groups().roster(id) {
+        Ok(Some(roster)) => return shown(broker, &roster),
+        Ok(None) => (
+            GroupError::GroupIdNotFound,
+            "The group is missing or is a classic group.",
+        ),
+        Err(error) => return group.with_error_code(error_code::group(error).code()),
+    };
+    (group.with_error_code(error_code::group(error).code())).with_error_message(Some(text(why)))
+}
+
+fn shown(broker: &Broker, roster: &Roster) -> kp::DescribedGroup {
+    kp::DescribedGroup::default()
+        .with_group_state(text(roster.state()))
+        .with_group_epoch(roster.epoch)
+        .with_assignment_epoch(roster.assignment_epoch)
+        .with_assignor_name(text(roster.assignor.name()))
+        .with_members(
+            roster
+                .members
+                .values()
+                .map(|it| member(broker, it))
+                .collect(),
+        )
+}
+
+fn member(broker: &Broker, member: &Member) -> kp::Member {
+    let names = member.subscription.names.iter();
+    kp::Member::default()
+        .with_member_id(text(&member.id))
+        .with_instance_id(member.instance_id.as_deref().map(text))
+        .with_rack_id(member.rack_id.as_deref().map(text))
+        .with_member_epoch(member.epoch)
+        .with_client_id(text(&member.client_id))
+        .with_client_host(text(&member.client_host))
+        .with_subscribed_topic_names(names.map(|name| text(name).into()).collect())
+        .with_subscribed_topic_regex(Some(text(
+            member.subscription.regex.as_deref().unwrap_or(""),
+        )))
+        .with_assignment(assignment(broker, member.holds()))
+        .with_target_assignment(assignment(broker, member.target.iter().copied()))
+        .with_member_type((!member.is_classic()).into())
+}
+
+/// Without deleted topics.
+fn assignment(broker: &Broker, partitions: impl Iterator<Item = Partition>) -> kp::Assignment {
+    let topics = by_topic(partitions)
+        .into_iter()
+        .filter_map(|(id, numbers)| {
+            let topic = kp::TopicPartitions::default()
+                .with_topic_id(id)
+                .with_partitions(numbers);
+            Some(topic.with_topic_name(broker.topic_by_id(id)?.name.clone().into()))
+        });
+    kp::Assignment::default().with_topic_partitions(topics.collect())
+}

@@ -1,0 +1,194 @@
+//! ConsumerGroupHeartbeat (key 68), versions 0 and 1. v1 regexes, and member ids that the client
+//! makes.
+//!
+//! The response is sent once the state that it reveals is durable.
+
+use std::sync::Arc;
+
+use coordinator::machine::group::GroupError;
+use coordinator::machine::group::consumer::{
+    Assignor, Beat, ConsumerError, Heartbeat, Partitions, Resolved, by_topic,
+};
+use coordinator::service::groups::Pending;
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
+use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+use kafka_protocol::protocol::StrBytes;
+use tokio::sync::oneshot;
+
+use super::join_group::client_host;
+use super::shared::config_resource::Refusal;
+use super::{error_code, shared_text, text};
+use crate::broker::Broker;
+use crate::protocol::api::{ApiResponse, RequestContext, Staged};
+use crate::protocol::re2;
+
+/// The most topic names in a subscription.
+const NAMES_MAX: usize = 1 << 16;
+
+pub(crate) async fn handle(
+    broker: &Arc<Broker>,
+    context: &RequestContext,
+    request: &ConsumerGroupHeartbeatRequest,
+) -> Staged<ApiResponse> {
+    if !broker.has_consumer_groups() {
+        let off = ConsumerGroupHeartbeatResponse::default();
+        let off = off.with_error_code(error_code::NO_CONSUMER_PROTOCOL.code());
+        return Staged::Now(ApiResponse::ConsumerGroupHeartbeat(Box::new(off)));
+    }
+    let (member_id, beat, pending) = match decide(broker, context, request).await {
+        Ok(decided) => decided,
+        Err(refusal) => return Staged::Now(response(Err(refusal))),
+    };
+    let (broker, group) = (broker.clone(), shared_text(&request.group_id));
+    Staged::Later(Box::pin(async move {
+        let mut outcome = pending.durable().await;
+        if outcome.is_ok() && beat.assignment.is_some() {
+            // Nothing may have been written, and a replaced coordinator has an old assignment.
+            outcome = broker.confirm_coordinator(&group).await;
+        }
+        response(
+            outcome
+                .map(|()| (member_id, beat))
+                .map_err(|it| refusal(&it.into())),
+        )
+    }))
+}
+
+async fn decide(
+    broker: &Arc<Broker>,
+    context: &RequestContext,
+    request: &ConsumerGroupHeartbeatRequest,
+) -> Result<(Arc<str>, Beat, Pending), Refusal> {
+    if let Some(why) = invalid(request, context.version) {
+        return Err(Refusal::new(ResponseError::InvalidRequest, why));
+    }
+    let mut heartbeat = heartbeat(broker, context, request)?;
+    loop {
+        match broker
+            .groups()
+            .consumer_heartbeat(&request.group_id, &heartbeat)
+        {
+            Ok((beat, pending)) => return Ok((heartbeat.member_id, beat, pending)),
+            Err(ConsumerError::Unresolved(regex)) => {
+                heartbeat.resolved = Some(resolve(broker, context, regex).await?);
+            }
+            Err(error) => return Err(refusal(&error)),
+        }
+    }
+}
+
+fn invalid(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Option<&'static str> {
+    let is_blank = |text: &StrBytes| text.trim().is_empty();
+    let (epoch, names) = (request.member_epoch, &request.subscribed_topic_names);
+    let owns_nothing = request.topic_partitions.as_ref().is_some_and(Vec::is_empty);
+    Some(match epoch {
+        _ if is_blank(&request.member_id) && (version >= 1 || epoch != 0) => {
+            "MemberId must not be empty."
+        }
+        _ if is_blank(&request.group_id) => "GroupId must not be empty.",
+        _ if request.instance_id.as_ref().is_some_and(is_blank) => "InstanceId must not be empty.",
+        _ if request.rack_id.as_ref().is_some_and(is_blank) => "RackId must not be empty.",
+        _ if names.as_ref().is_some_and(|it| it.len() > NAMES_MAX) => {
+            "A subscription must not name more than 65536 topics."
+        }
+        0 if request.rebalance_timeout_ms == -1 => "A join must have RebalanceTimeoutMs.",
+        0 if !owns_nothing => "A join must have an empty list of TopicPartitions.",
+        0 if names.is_none() && request.subscribed_topic_regex.is_none() => {
+            "A join must have SubscribedTopicNames or SubscribedTopicRegex."
+        }
+        -2 if request.instance_id.is_none() => "MemberEpoch -2 requires an InstanceId.",
+        ..-2 => "MemberEpoch is invalid.",
+        _ => return None,
+    })
+}
+
+fn heartbeat(
+    broker: &Broker,
+    context: &RequestContext,
+    request: &ConsumerGroupHeartbeatRequest,
+) -> Result<Heartbeat, Refusal> {
+    let mut it = Heartbeat::default();
+    if let Some(name) = &request.server_assignor {
+        let allowed = &broker.groups().consumer_config().assignors;
+        it.assignor = Assignor::named(name).filter(|it| allowed.contains(it));
+        if it.assignor.is_none() {
+            let names: Vec<_> = allowed.iter().map(|it| it.name()).collect();
+            let (name, names) = (name.as_str(), names.join(", "));
+            let why = format!("The assignor {name:.100} is not supported. Use one of: {names}.");
+            return Err(Refusal::new(ResponseError::UnsupportedAssignor, why));
+        }
+    }
+    it.member_id = match request.member_id.as_str() {
+        "" => broker.env().uuid().to_string().into(),
+        id => id.into(),
+    };
+    it.epoch = request.member_epoch;
+    it.instance_id = request.instance_id.as_ref().map(shared_text);
+    it.rack_id = request.rack_id.as_ref().map(shared_text);
+    it.client_id = context.client_id.as_deref().unwrap_or_default().into();
+    it.client_host = client_host(context);
+    it.rebalance_timeout_ms = request.rebalance_timeout_ms.try_into().ok();
+    let names = request.subscribed_topic_names.as_ref();
+    it.names = names.map(|names| names.iter().map(|name| shared_text(name)).collect());
+    it.regex = request.subscribed_topic_regex.as_ref().map(shared_text);
+    it.owned = request.topic_partitions.as_ref().map(|topics| {
+        let owned = topics.iter();
+        (owned.flat_map(|it| it.partitions.iter().map(|number| (it.topic_id, *number)))).collect()
+    });
+    Ok(it)
+}
+
+/// The topics that match and that the client may describe. That can take long, so it runs on a
+/// thread of its own.
+async fn resolve(
+    broker: &Arc<Broker>,
+    context: &RequestContext,
+    regex: Arc<str>,
+) -> Result<Resolved, Refusal> {
+    let (groups, access) = (broker.groups().clone(), broker.access(context));
+    let (done, resolved) = oneshot::channel();
+    let task = async move {
+        let matched = re2::compile(&regex).map(|compiled| {
+            groups.resolve(regex, |name| {
+                compiled.is_match(name) && access.can_describe(name)
+            })
+        });
+        drop(done.send(matched));
+    };
+    drop(broker.env().runtime.spawn_io("group-regex", Box::pin(task)));
+    let resolved = resolved.await;
+    let resolved = resolved.map_err(|_| refusal(&GroupError::CoordinatorNotAvailable.into()))?;
+    let why = "SubscribedTopicRegex is not a valid RE2 pattern, or is too large.";
+    resolved.ok_or_else(|| Refusal::new(ResponseError::InvalidRegularExpression, why))
+}
+
+fn refusal(error: &ConsumerError) -> Refusal {
+    Refusal::new(error_code::consumer(error), error.to_string())
+}
+
+fn response(outcome: Result<(Arc<str>, Beat), Refusal>) -> ApiResponse {
+    let mut response = ConsumerGroupHeartbeatResponse::default();
+    match outcome {
+        Ok((member_id, beat)) => {
+            response.member_id = Some(text(&member_id));
+            response.member_epoch = beat.epoch;
+            response.heartbeat_interval_ms = beat.interval_ms.try_into().unwrap_or(i32::MAX);
+            response.assignment = beat.assignment.map(assignment);
+        }
+        Err(refusal) => {
+            response.error_code = refusal.code.code();
+            response.error_message = Some(StrBytes::from_string(refusal.message));
+        }
+    }
+    ApiResponse::ConsumerGroupHeartbeat(Box::new(response))
+}
+
+fn assignment(partitions: Partitions) -> Assignment {
+    let topics = by_topic(partitions).into_iter().map(|(id, numbers)| {
+        TopicPartitions::default()
+            .with_topic_id(id)
+            .with_partitions(numbers)
+    });
+    Assignment::default().with_topic_partitions(topics.collect())
+}

@@ -1,0 +1,153 @@
+//! Offset requests and member epochs.
+
+use blackbox::raw::{group as classic, ops, txn};
+use kafka_protocol::messages::offset_delete_request::{
+    OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
+};
+use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
+use kafka_protocol::messages::txn_offset_commit_request::{
+    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+};
+use kafka_protocol::messages::{
+    AddOffsetsToTxnRequest, OffsetDeleteRequest, OffsetFetchRequest, TxnOffsetCommitRequest,
+};
+
+use super::{Group, member, shared, until};
+use crate::groups::group_id;
+use crate::kit::{differs, text};
+
+impl Group {
+    pub(super) async fn commit(
+        &mut self,
+        by: (&str, i32),
+        partitions: &[i32],
+        version: i16,
+    ) -> i16 {
+        let offsets: Vec<_> = partitions.iter().map(|it| (*it, 7)).collect();
+        let request = classic::commit_request(self.name, by, self.name, &offsets);
+        self.client.call(&request, version).await.unwrap().topics[0].partitions[0].error_code
+    }
+
+    /// In a transaction of its own.
+    async fn stage(&mut self, (member, epoch): (&str, i32), partition: i32) -> i16 {
+        let (client, id) = (&mut self.client, self.name);
+        txn::await_coordinator(client, id).await.unwrap();
+        let mut session = kafka_protocol::messages::InitProducerIdResponse::default();
+        until("a session", async || {
+            session = client
+                .call(&txn::init_request(id, 60_000), 4)
+                .await
+                .unwrap();
+            session.error_code == 0
+        })
+        .await;
+        let add = AddOffsetsToTxnRequest::default()
+            .with_transactional_id(text(id).into())
+            .with_producer_id(session.producer_id)
+            .with_producer_epoch(session.producer_epoch)
+            .with_group_id(group_id(id));
+        assert_eq!(client.call(&add, 3).await.unwrap().error_code, 0);
+        let offset = TxnOffsetCommitRequestPartition::default().with_partition_index(partition);
+        let topic = TxnOffsetCommitRequestTopic::default().with_name(ops::topic_name(id));
+        let request = TxnOffsetCommitRequest::default()
+            .with_transactional_id(add.transactional_id)
+            .with_producer_id(add.producer_id)
+            .with_producer_epoch(add.producer_epoch)
+            .with_group_id(add.group_id)
+            .with_member_id(text(member))
+            .with_generation_id(epoch)
+            .with_topics(vec![topic.with_partitions(vec![offset])]);
+        client.call(&request, 3).await.unwrap().topics[0].partitions[0].error_code
+    }
+
+    async fn fetch(&mut self, member: Option<&str>, epoch: i32) -> i16 {
+        let asked = OffsetFetchRequestGroup::default().with_group_id(group_id(self.name));
+        let asked = asked
+            .with_member_id(member.map(text))
+            .with_member_epoch(epoch);
+        let request = OffsetFetchRequest::default().with_groups(vec![asked.with_topics(None)]);
+        self.client.call(&request, 9).await.unwrap().groups[0].error_code
+    }
+}
+
+#[tokio::test]
+async fn an_old_epoch_commits_only_what_the_member_has_had_ever_since() {
+    let target = shared();
+    let mut group = Group::new(&target, "epochs").await;
+    let (mut a, mut b) = (member("a"), member("b"));
+    group.settle(&mut [&mut a]).await;
+    let old = ("a", a.epoch);
+    group.beat(&mut b).await;
+    group.beat(&mut a).await;
+    let (kept, moved) = (a.owned[0], (0..4).find(|it| !a.owned.contains(it)).unwrap());
+    assert_eq!(group.commit(old, &[moved], 9).await, 0, "while it revokes");
+    group.settle(&mut [&mut a, &mut b]).await;
+    assert_eq!(group.commit(old, &[moved], 9).await, 113);
+
+    group.leave(&b, -1).await;
+    group.settle(&mut [&mut a]).await;
+    for (by, partition, plain, transactional) in [
+        (old, kept, 0, 0),
+        (old, moved, 113, 22),
+        (("a", a.epoch), moved, 0, 0),
+        (("a", a.epoch + 1), kept, 113, 22),
+        (("b", b.epoch), moved, 25, 25),
+        (("", -1), kept, 25, 0),
+    ] {
+        assert_eq!(group.commit(by, &[partition], 9).await, plain, "{by:?}");
+        assert_eq!(group.stage(by, partition).await, transactional, "{by:?}");
+    }
+    assert_eq!(group.commit(old, &[kept, moved], 9).await, 113);
+    assert_eq!(group.commit(("a", a.epoch), &[kept], 8).await, 35);
+    for (by, epoch, code) in [
+        (None, -1, 0),
+        (Some("a"), a.epoch, 0),
+        (Some("a"), old.1, 113),
+        (Some("b"), b.epoch, 25),
+    ] {
+        assert_eq!(group.fetch(by, epoch).await, code, "{by:?} {epoch}");
+    }
+}
+
+#[tokio::test]
+async fn an_unstable_offset_does_not_look_like_a_missing_one() {
+    let target = shared();
+    let mut group = Group::new(&target, "unstable").await;
+    assert_eq!(group.commit(("", -1), &[0], 9).await, 0);
+    assert_eq!(group.stage(("", -1), 0).await, 0);
+    let asked = OffsetFetchRequestGroup::default().with_group_id(group_id("unstable"));
+    let request = OffsetFetchRequest::default().with_groups(vec![asked.with_topics(None)]);
+    let response = group
+        .client
+        .call(&request.with_require_stable(true), 9)
+        .await
+        .unwrap();
+    let found = &response.groups[0].topics[0].partitions[0];
+    let offset = differs("unstable-offset", -1, -1000);
+    assert_eq!((found.error_code, found.committed_offset), (88, offset));
+}
+
+#[tokio::test]
+async fn tools_change_offsets_once_the_group_is_empty() {
+    let target = shared();
+    let mut group = Group::new(&target, "emptied").await;
+    let mut a = member("a");
+    group.settle(&mut [&mut a]).await;
+    assert_eq!(group.commit(("a", a.epoch), &[0, 1], 9).await, 0);
+    let topic = OffsetDeleteRequestTopic::default().with_name(ops::topic_name("emptied"));
+    let topic = topic.with_partitions(vec![OffsetDeleteRequestPartition::default()]);
+    let delete = OffsetDeleteRequest::default().with_group_id(group_id("emptied"));
+    let delete = delete.with_topics(vec![topic]);
+    assert_eq!(
+        group.client.call(&delete, 0).await.unwrap().topics[0].partitions[0].error_code,
+        86
+    );
+    group.leave(&a, -1).await;
+    assert_eq!(
+        group.client.call(&delete, 0).await.unwrap().topics[0].partitions[0].error_code,
+        0
+    );
+    assert_eq!(group.commit(("", -1), &[3], 8).await, 0);
+    let committed = classic::committed(&mut group.client, "emptied", "emptied", 4).await;
+    assert_eq!(committed.unwrap(), [-1, 7, -1, 7]);
+}

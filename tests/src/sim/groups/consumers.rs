@@ -1,0 +1,245 @@
+//! Members of a group with the consumer protocol. They commit through the same ledger as classic
+//! members, with member epochs for generations.
+//!
+//! If two members believe that they have one partition, the one that got it first must have been
+//! removed: none of its later commits may succeed.
+
+use std::collections::BTreeMap;
+
+use gateway::api::{ApiRequest, ApiResponse};
+use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
+use kafka_protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+
+use super::{
+    AGAIN, Connection, Ledger, Membership, REBALANCE_MS, Share, UNKNOWN_MEMBER_ID, commit,
+    group_id, look, text, topic_name,
+};
+use crate::sim::clients::PATIENCE;
+
+pub(crate) const GROUP: &str = "consumers";
+/// The settings of every broker.
+pub(crate) const SETTINGS: [(&str, &str); 5] = [
+    ("group.consumer.session.timeout.ms", "400"),
+    ("group.consumer.min.session.timeout.ms", "400"),
+    ("group.consumer.heartbeat.interval.ms", "50"),
+    ("group.consumer.min.heartbeat.interval.ms", "50"),
+    ("group.consumer.assignment.interval.ms", "30"),
+];
+const FENCED_INSTANCE_ID: i16 = 82;
+const FENCED_MEMBER_EPOCH: i16 = 110;
+const UNRELEASED_INSTANCE_ID: i16 = 111;
+
+#[derive(Debug, Default)]
+pub(super) struct Belief {
+    /// Its partitions, each with the epoch at which it got it.
+    owned: BTreeMap<i32, i32>,
+    /// Another member got one of them.
+    is_replaced: bool,
+}
+
+impl Ledger {
+    /// Whether the members have every partition once.
+    pub(crate) fn consumers_share(&self, partitions: u32) -> bool {
+        let inner = self.0.lock();
+        let all = inner
+            .beliefs
+            .values()
+            .flat_map(|it| it.owned.keys().copied());
+        let mut all: Vec<_> = all.collect();
+        all.sort_unstable();
+        all.into_iter().eq((0..).take(partitions as usize))
+    }
+
+    fn believes(&self, number: u32, epoch: i32, partitions: &[i32]) {
+        let beliefs = &mut self.0.lock().beliefs;
+        let mut own = beliefs
+            .remove(&number)
+            .filter(|_| epoch > 0)
+            .unwrap_or_default();
+        own.owned.retain(|it, _| partitions.contains(it));
+        for partition in partitions {
+            let since = *own.owned.entry(*partition).or_insert(epoch);
+            for other in beliefs.values_mut() {
+                if let Some(theirs) = other.owned.get(partition) {
+                    own.is_replaced |= since < *theirs;
+                    other.is_replaced |= *theirs <= since;
+                }
+            }
+        }
+        beliefs.insert(number, own);
+    }
+
+    fn is_replaced(&self, number: u32) -> bool {
+        self.0
+            .lock()
+            .beliefs
+            .get(&number)
+            .is_some_and(|it| it.is_replaced)
+    }
+}
+
+struct Consumer {
+    share: Share,
+    member: Membership,
+    owned: Vec<i32>,
+    /// Those of its partitions whose offset it has fetched.
+    begun: Vec<i32>,
+    lives: u32,
+    /// A response or the broker was lost, so the next request repeats everything.
+    is_unsure: bool,
+    /// A request that it gave up on may still arrive, and say that it has no partitions.
+    has_stray_request: bool,
+}
+
+/// A member, for ever: joins, works, pauses for too long, leaves, comes back. Number 0 is static.
+pub(crate) async fn member(share: Share) {
+    let client = share.client.clone();
+    let mut consumer = Consumer {
+        share,
+        member: Membership::default(),
+        owned: Vec::new(),
+        begun: Vec::new(),
+        lives: 0,
+        is_unsure: true,
+        has_stray_request: false,
+    };
+    consumer.begin_life();
+    loop {
+        let connection = client.connect().await;
+        while consumer.round(&connection).await.is_some() {
+            client.pause(10, 60).await;
+        }
+        consumer.is_unsure = true;
+        client.pause(1, 20).await;
+    }
+}
+
+impl Consumer {
+    fn is_static(&self) -> bool {
+        self.share.number == 0
+    }
+
+    fn begin_life(&mut self) {
+        self.lives += 1;
+        self.member.id = text(&format!("{}-{}", self.share.number, self.lives));
+        self.has_stray_request = false;
+        self.take(0, Vec::new());
+    }
+
+    fn take(&mut self, epoch: i32, partitions: Vec<i32>) {
+        let Share {
+            client,
+            ledger,
+            number,
+            ..
+        } = &self.share;
+        self.member.generation = epoch;
+        ledger.believes(*number, epoch, &partitions);
+        let mut owner = self.member.clone();
+        if self.is_static() {
+            // Its replacement continues at the same epoch.
+            owner.id = text("static");
+        }
+        ledger.assigned(client, GROUP, &owner, &partitions);
+        self.begun.retain(|it| partitions.contains(it));
+        self.owned = partitions;
+    }
+
+    /// `None` when the connection is of no more use.
+    async fn round(&mut self, connection: &Connection) -> Option<()> {
+        let Share {
+            client,
+            ledger,
+            on,
+            number,
+            ..
+        } = self.share.clone();
+        let response = self.heartbeat(connection, self.member.generation).await?;
+        match response.error_code {
+            0 => {
+                let topics = response
+                    .assignment
+                    .map(|it| it.topic_partitions.into_iter());
+                let given = topics.map(|it| it.flat_map(|it| it.partitions).collect());
+                self.take(
+                    response.member_epoch,
+                    given.unwrap_or_else(|| self.owned.clone()),
+                );
+                self.is_unsure = false;
+            }
+            UNRELEASED_INSTANCE_ID if self.is_static() => {}
+            UNKNOWN_MEMBER_ID | FENCED_INSTANCE_ID => self.begin_life(),
+            FENCED_MEMBER_EPOCH if self.has_stray_request => self.begin_life(),
+            code if AGAIN.contains(&code) => return None,
+            code => client
+                .history
+                .violation(&format!("ConsumerGroupHeartbeat got {code}")),
+        }
+        let key = |partition: i32| (GROUP.to_owned(), on.name.clone(), partition);
+        for partition in self.owned.clone() {
+            if !self.begun.contains(&partition) {
+                let looked = look(&client, &ledger, connection, &key(partition)).await?;
+                let by = (connection.server, self.member.generation);
+                ledger.begins(&client, &key(partition), by, &looked);
+                self.begun.push(partition);
+            }
+        }
+        let is_stormy = !client.net.is_calm();
+        if is_stormy && client.world.chance(3) {
+            // Longer than its session.
+            client.pause(300, 900).await;
+        }
+        if !self.owned.is_empty() && client.world.chance(50) {
+            let key = key(self.owned[client.world.index(self.owned.len())]);
+            let is_replaced = ledger.is_replaced(number) && !self.has_stray_request;
+            if commit(&client, &ledger, connection, &key, &self.member).await? == 0 && is_replaced {
+                client
+                    .history
+                    .violation(&format!("{key:?}: two members own partitions"));
+            }
+        }
+        if is_stormy && client.world.chance(3) {
+            self.take(0, Vec::new());
+            let left = self
+                .heartbeat(connection, if self.is_static() { -2 } else { -1 })
+                .await;
+            self.begin_life();
+            left?;
+        }
+        Some(())
+    }
+
+    async fn heartbeat(
+        &mut self,
+        connection: &Connection,
+        epoch: i32,
+    ) -> Option<ConsumerGroupHeartbeatResponse> {
+        let Share { client, on, .. } = &self.share;
+        let owned = TopicPartitions::default().with_topic_id(on.id);
+        let owned = (epoch > 0).then(|| owned.with_partitions(self.owned.clone()));
+        let mut request = ConsumerGroupHeartbeatRequest::default()
+            .with_group_id(group_id(GROUP))
+            .with_member_id(self.member.id.clone())
+            .with_instance_id(self.is_static().then(|| text("static")))
+            .with_member_epoch(epoch)
+            .with_topic_partitions(Some(owned.into_iter().collect()));
+        if self.is_unsure || epoch == 0 {
+            request.rebalance_timeout_ms = REBALANCE_MS;
+            request.subscribed_topic_names = Some(vec![topic_name(&on.name)]);
+        }
+        let request = ApiRequest::ConsumerGroupHeartbeat(Box::new(request));
+        let sent = client.env.clock.monotonic();
+        let Some(ApiResponse::ConsumerGroupHeartbeat(it)) =
+            client.ask(connection, request, 1).await
+        else {
+            self.has_stray_request |= client.env.clock.monotonic() >= sent + PATIENCE;
+            return None;
+        };
+        let (id, code, next) = (&self.member.id, it.error_code, it.member_epoch);
+        (client.world).note(&format!(
+            "heartbeat {id} {epoch} {:?}: {code} {next}",
+            self.owned
+        ));
+        Some(*it)
+    }
+}
