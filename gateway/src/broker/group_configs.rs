@@ -25,7 +25,7 @@ impl Broker {
     }
 
     /// Changes the configs of a group, which need not exist; with `validate_only` only checks. They
-    /// are durable and in force when it returns.
+    /// are durable and in effect when it returns.
     pub(crate) async fn alter_group_configs(
         &self,
         group: &str,

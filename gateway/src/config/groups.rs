@@ -7,6 +7,7 @@ use coordinator::machine::group::classic::ClassicConfig;
 use coordinator::machine::group::consumer::{Assignor, ConsumerConfig, Timing};
 use coordinator::service::groups::{GroupConfig, OffsetConfig};
 
+use super::topic_config::entries;
 use super::{ConfigError, Settings};
 
 const PROTOCOLS: &str = "group.coordinator.rebalance.protocols";
@@ -133,10 +134,6 @@ fn assignor(name: &str) -> Option<Assignor> {
     let class = name.strip_prefix("org.apache.kafka.coordinator.group.assignor.");
     let short = class.and_then(|it| it.strip_suffix("Assignor"));
     Assignor::named(&short.unwrap_or(name).to_lowercase())
-}
-
-fn entries(list: &str) -> impl Iterator<Item = &str> {
-    list.split(',').map(str::trim).filter(|it| !it.is_empty())
 }
 
 #[cfg(test)]

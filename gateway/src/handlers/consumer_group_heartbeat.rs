@@ -5,6 +5,8 @@
 
 use std::sync::Arc;
 
+use coordinator::machine::acl::Operation::Describe;
+use coordinator::machine::acl::Resource::Topic;
 use coordinator::machine::group::GroupError;
 use coordinator::machine::group::consumer::{
     Assignor, Beat, ConsumerError, Heartbeat, Partitions, Resolved, by_topic,
@@ -151,7 +153,7 @@ async fn resolve(
     let task = async move {
         let matched = re2::compile(&regex).map(|compiled| {
             groups.resolve(regex, |name| {
-                compiled.is_match(name) && access.can_describe(name)
+                compiled.is_match(name) && access.has(Describe, Topic, name)
             })
         });
         drop(done.send(matched));

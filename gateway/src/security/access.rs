@@ -91,10 +91,6 @@ impl Access {
         self.may(operation, Resource::Cluster, CLUSTER)
     }
 
-    pub(crate) fn can_describe(&self, topic: &str) -> bool {
-        self.has(Operation::Describe, Resource::Topic, topic)
-    }
-
     pub(crate) fn can_create(&self, topic: &str) -> bool {
         self.has_on_cluster(Operation::Create)
             || self.has(Operation::Create, Resource::Topic, topic)

@@ -222,28 +222,25 @@ fn list(
         ))
     })?;
     let text = configs.get(name).map_or(row.default, String::as_str);
-    Ok(List(entries(text)))
+    Ok(List(entries(text).map(str::to_owned).collect()))
 }
 
-fn entries(text: &str) -> Vec<String> {
-    let entries = text.split(',').map(str::trim);
-    entries
-        .filter(|entry| !entry.is_empty())
-        .map(str::to_owned)
-        .collect()
+/// The entries of a comma-separated list.
+pub(super) fn entries(text: &str) -> impl Iterator<Item = &str> {
+    text.split(',').map(str::trim).filter(|it| !it.is_empty())
 }
 
 impl List {
     fn append(mut self, more: &str) -> String {
         let mut there: BTreeSet<String> = self.0.iter().cloned().collect();
         let new = |entry: &String| there.insert(entry.clone());
-        self.0.extend(entries(more).into_iter().filter(new));
+        self.0.extend(entries(more).map(str::to_owned).filter(new));
         self.0.join(",")
     }
 
     fn subtract(mut self, less: &str) -> String {
-        let less: BTreeSet<String> = entries(less).into_iter().collect();
-        self.0.retain(|entry| !less.contains(entry));
+        let less: BTreeSet<&str> = entries(less).collect();
+        self.0.retain(|entry| !less.contains(entry.as_str()));
         self.0.join(",")
     }
 }

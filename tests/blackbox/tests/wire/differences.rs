@@ -152,7 +152,7 @@ pub(crate) const KNOWN_DIFFERENCES: &[(&str, &str)] = &[
     ),
     (
         "interval-while-waiting",
-        "A member that waits for its assignment is told to send its next heartbeat within 500 ms. \
+        "A member that waits for its assignment gets a heartbeat interval of at most 500 ms. \
          Kafka always returns the configured interval.",
     ),
     (
