@@ -133,6 +133,20 @@ pub trait Volume: Send + Sync + Debug + 'static {
     fn read<'a>(&'a self, path: &'a VolumePath, max: u64) -> VolumeFuture<'a, Bytes>;
     /// Renames a file over `to`, atomically. Fails with `NotFound` without its source.
     fn rename<'a>(&'a self, from: &'a VolumePath, to: &'a VolumePath) -> VolumeFuture<'a, ()>;
+    /// Like [`Volume::rename`], but may leave the replaced file under the name `from`, in the same
+    /// atomic step, for [`Volume::recycle`]. Returns whether it did.
+    fn swap<'a>(&'a self, from: &'a VolumePath, to: &'a VolumePath) -> VolumeFuture<'a, bool> {
+        Box::pin(async move { self.rename(from, to).await.map(|()| false) })
+    }
+    /// Opens a file to overwrite it, and shortens it to at most `len` bytes. Returns `None`, and
+    /// changes nothing, if the file is open elsewhere or has another name, or if that is unknown.
+    fn recycle<'a>(
+        &'a self,
+        _path: &'a VolumePath,
+        _len: u64,
+    ) -> VolumeFuture<'a, Option<Arc<dyn VolumeFile>>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
     /// Unlinks a file.
     fn remove<'a>(&'a self, path: &'a VolumePath) -> VolumeFuture<'a, ()>;
     /// Removes an empty directory.

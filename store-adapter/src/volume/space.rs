@@ -300,12 +300,12 @@ impl SpaceWatch {
         &'a self,
         step: VolumeFuture<'a, Arc<dyn VolumeFile>>,
     ) -> VolumeFuture<'a, Arc<dyn VolumeFile>> {
-        Box::pin(async move {
-            let inner = self.note(step.await)?;
-            let watch = self.clone();
-            let file: Arc<dyn VolumeFile> = Arc::new(WatchedFile { inner, watch });
-            Ok(file)
-        })
+        Box::pin(async move { Ok(self.file(self.note(step.await)?)) })
+    }
+
+    fn file(&self, inner: Arc<dyn VolumeFile>) -> Arc<dyn VolumeFile> {
+        let watch = self.clone();
+        Arc::new(WatchedFile { inner, watch })
     }
 }
 
@@ -338,6 +338,19 @@ impl Volume for Watched {
     }
     fn rename<'a>(&'a self, from: &'a VolumePath, to: &'a VolumePath) -> VolumeFuture<'a, ()> {
         self.0.step(self.inner().rename(from, to))
+    }
+    fn swap<'a>(&'a self, from: &'a VolumePath, to: &'a VolumePath) -> VolumeFuture<'a, bool> {
+        self.0.step(self.inner().swap(from, to))
+    }
+    fn recycle<'a>(
+        &'a self,
+        path: &'a VolumePath,
+        len: u64,
+    ) -> VolumeFuture<'a, Option<Arc<dyn VolumeFile>>> {
+        Box::pin(async move {
+            let file = self.inner().recycle(path, len).await?;
+            Ok(file.map(|file| self.0.file(file)))
+        })
     }
     fn remove<'a>(&'a self, path: &'a VolumePath) -> VolumeFuture<'a, ()> {
         self.0.step(self.inner().remove(path))

@@ -21,7 +21,7 @@ use crate::volume::format::{GroupOffsetsFile, Kept};
 
 /// Files that are read or written side by side at most: file systems let them share the commits of
 /// their journal. With more of them, what comes meanwhile is in more and emptier writes.
-const WRITERS_MAX: usize = 8;
+const WRITERS_MAX: usize = 16;
 
 /// What happens to the files of groups.
 #[derive(Debug, Default)]

@@ -15,7 +15,7 @@ use super::slot::{Phase, Slot, Work};
 use crate::volume::format::TxnSlotFile;
 
 /// Slots that are read or written side by side.
-pub(super) const WRITERS: usize = 8;
+pub(super) const WRITERS: usize = 16;
 /// How long to wait before what failed is tried again.
 const AGAIN: Duration = Duration::from_millis(500);
 

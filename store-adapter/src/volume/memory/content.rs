@@ -20,8 +20,18 @@ enum Stage {
 #[derive(Debug)]
 struct Write {
     offset: usize,
-    data: Bytes,
+    /// `None` truncates the file at `offset`.
+    data: Option<Bytes>,
     stage: Stage,
+}
+
+impl Write {
+    fn apply(&self, bytes: &mut Vec<u8>) {
+        match &self.data {
+            Some(data) => put(bytes, self.offset, data),
+            None => bytes.truncate(self.offset),
+        }
+    }
 }
 
 /// One file's bytes.
@@ -51,12 +61,21 @@ impl Content {
     }
 
     pub(super) fn write(&mut self, offset: usize, data: Bytes) {
-        put(&mut self.cache, offset, &data);
-        self.writes.push(Write {
+        self.change(offset, Some(data));
+    }
+
+    pub(super) fn truncate(&mut self, len: usize) {
+        self.change(len, None);
+    }
+
+    fn change(&mut self, offset: usize, data: Option<Bytes>) {
+        let write = Write {
             offset,
             data,
             stage: Stage::Dirty,
-        });
+        };
+        write.apply(&mut self.cache);
+        self.writes.push(write);
     }
 
     pub(super) fn read(&self, offset: usize, len: usize) -> Bytes {
@@ -74,7 +93,7 @@ impl Content {
         }
         if self.writes.iter().all(|write| write.stage == Stage::Synced) {
             for write in self.writes.drain(..) {
-                put(&mut self.disk, write.offset, &write.data);
+                write.apply(&mut self.disk);
             }
         }
     }
@@ -97,7 +116,7 @@ impl Content {
             .writes
             .iter()
             .filter(unsynced)
-            .map(|w| w.data.len())
+            .map(|w| w.data.as_ref().map_or(0, Bytes::len))
             .sum();
         let kind = rng.u8(0..4);
         left = match kind {
@@ -106,15 +125,15 @@ impl Content {
             _ => rng.usize(0..=left),
         };
         for write in &self.writes {
-            if write.stage == Stage::Synced {
-                put(&mut disk, write.offset, &write.data);
-            } else if kind == 3 {
-                put_sectors(&mut disk, write, rng);
-            } else {
-                let kept = left.min(write.data.len());
-                left -= kept;
-                if kept > 0 {
-                    put(&mut disk, write.offset, &write.data[..kept]);
+            match &write.data {
+                _ if write.stage == Stage::Synced => write.apply(&mut disk),
+                None if rng.bool() => write.apply(&mut disk),
+                None => {}
+                Some(data) if kind == 3 => put_sectors(&mut disk, write.offset, data, rng),
+                Some(data) => {
+                    let kept = left.min(data.len());
+                    left -= kept;
+                    put(&mut disk, write.offset, &data[..kept]);
                 }
             }
         }
@@ -138,14 +157,14 @@ fn put(bytes: &mut Vec<u8>, offset: usize, data: &[u8]) {
     bytes[offset..end].copy_from_slice(data);
 }
 
-/// Writes each sector of `write`, or not.
-fn put_sectors(disk: &mut Vec<u8>, write: &Write, rng: &mut fastrand::Rng) {
+/// Writes each sector of `data`, or not.
+fn put_sectors(disk: &mut Vec<u8>, start: usize, data: &[u8], rng: &mut fastrand::Rng) {
     let mut at = 0;
-    while at < write.data.len() {
-        let offset = write.offset + at;
-        let len = (SECTOR - offset % SECTOR).min(write.data.len() - at);
+    while at < data.len() {
+        let offset = start + at;
+        let len = (SECTOR - offset % SECTOR).min(data.len() - at);
         if rng.bool() {
-            put(disk, offset, &write.data[at..at + len]);
+            put(disk, offset, &data[at..at + len]);
         }
         at += len;
     }

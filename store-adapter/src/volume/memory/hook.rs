@@ -10,13 +10,13 @@ use crate::volume::{DirEntry, VolumeError, VolumePath};
 /// What a step does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum StepOp {
-    /// `Volume::create_new`.
+    /// `Volume::create_new` and `Volume::recycle`.
     CreateNew,
     /// `Volume::open` and `Volume::open_write`.
     Open,
     /// `Volume::read`.
     Read,
-    /// `Volume::rename`.
+    /// `Volume::rename` and `Volume::swap`.
     Rename,
     /// `Volume::remove`.
     Remove,

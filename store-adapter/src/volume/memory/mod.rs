@@ -238,6 +238,7 @@ impl MemoryVolume {
     }
 
     fn handle(&self, tree: &Tree, path: &VolumePath, file: FileRef, writable: bool) -> Handle {
+        file.lock().handles += 1;
         Arc::new(MemoryFile {
             volume: self.clone(),
             path: path.clone(),
@@ -314,6 +315,28 @@ impl Volume for MemoryVolume {
         Box::pin(self.step(step, done, move |tree, _| tree.rename(from, to)))
     }
 
+    fn swap<'a>(&'a self, from: &'a VolumePath, to: &'a VolumePath) -> VolumeFuture<'a, bool> {
+        let step = Step {
+            to: Some(to.clone()),
+            ..Step::new(StepOp::Rename, from)
+        };
+        // A mount with stale caches stands for a network file system, which cannot exchange.
+        let exchanges = self.mount.stale.is_none();
+        Box::pin(self.step(step, done, move |tree, _| tree.swap(from, to, exchanges)))
+    }
+
+    fn recycle<'a>(&'a self, path: &'a VolumePath, len: u64) -> VolumeFuture<'a, Option<Handle>> {
+        let step = Step::new(StepOp::CreateNew, path);
+        Box::pin(self.step(step, done, move |tree, _| {
+            let file = self.find(tree, path)?;
+            if file.lock().handles > 0 {
+                return Ok(None);
+            }
+            tree.shorten(&file, len);
+            Ok(Some(self.handle(tree, path, file, true)))
+        }))
+    }
+
     fn remove<'a>(&'a self, path: &'a VolumePath) -> VolumeFuture<'a, ()> {
         let step = Step::new(StepOp::Remove, path);
         Box::pin(self.step(step, done, move |tree, _| tree.remove(path)))
@@ -370,6 +393,12 @@ impl MemoryFile {
             }
             act(tree, limit)
         }))
+    }
+}
+
+impl Drop for MemoryFile {
+    fn drop(&mut self) {
+        self.file.lock().handles -= 1;
     }
 }
 

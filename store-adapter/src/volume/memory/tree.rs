@@ -29,6 +29,8 @@ pub(super) struct File {
     content: Content,
     /// Whether a name leads to it, so that its bytes count as used.
     linked: bool,
+    /// How many times it is open.
+    pub(super) handles: usize,
 }
 
 pub(super) type FileRef = Arc<Mutex<File>>;
@@ -48,16 +50,27 @@ struct Dir {
 /// A change of names that is not durable yet. A rename is one change: a crash leaves the state
 /// before it or after it.
 #[derive(Debug)]
-struct Change {
-    gone: Option<Name>,
-    new: Option<(Name, Node)>,
-}
+struct Change(Vec<(Name, Option<Node>)>);
 
 impl Change {
     fn names(&self) -> impl Iterator<Item = &Name> {
-        self.gone
-            .iter()
-            .chain(self.new.as_ref().map(|(name, _)| name))
+        self.0.iter().map(|(name, _)| name)
+    }
+
+    /// Applies it to the live or the durable names.
+    fn apply(
+        &self,
+        dirs: &mut BTreeMap<DirId, Dir>,
+        side: fn(&mut Dir) -> &mut BTreeMap<String, Node>,
+    ) {
+        for ((dir, name), node) in &self.0 {
+            if let Some(names) = dirs.get_mut(dir).map(side) {
+                match node {
+                    Some(node) => names.insert(name.clone(), node.clone()),
+                    None => names.remove(name),
+                };
+            }
+        }
     }
 }
 
@@ -140,21 +153,13 @@ impl Tree {
     }
 
     /// Changes names in the cache, and notes the change for the disk.
-    fn change(&mut self, gone: Option<Name>, new: Option<(Name, Node)>) {
-        if let Some((dir, name)) = &gone
-            && let Some(dir) = self.dirs.get_mut(dir)
-        {
-            dir.live.remove(name);
-        }
-        if let Some(((dir, name), node)) = &new
-            && let Some(dir) = self.dirs.get_mut(dir)
-        {
-            dir.live.insert(name.clone(), node.clone());
-        }
-        self.waiting.push_back(Change { gone, new });
+    fn change(&mut self, names: Vec<(Name, Option<Node>)>) {
+        let change = Change(names);
+        change.apply(&mut self.dirs, |dir| &mut dir.live);
+        self.waiting.push_back(change);
         if self.waiting.len() > WAITING_MAX {
             for change in self.waiting.drain(..WAITING_MAX / 2) {
-                apply(&mut self.dirs, change);
+                change.apply(&mut self.dirs, |dir| &mut dir.durable);
             }
         }
     }
@@ -167,7 +172,7 @@ impl Tree {
         }
         let file = FileRef::default();
         file.lock().linked = true;
-        self.change(None, Some((name, Node::File(file.clone()))));
+        self.change(vec![(name, Some(Node::File(file.clone())))]);
         Ok(file)
     }
 
@@ -178,25 +183,47 @@ impl Tree {
     }
 
     pub(super) fn rename(&mut self, from: &VolumePath, to: &VolumePath) -> Result<(), VolumeError> {
+        self.swap(from, to, false).map(drop)
+    }
+
+    /// Renames. If it `exchanges`, a replaced file gets the name `from`; returns whether one did.
+    pub(super) fn swap(
+        &mut self,
+        from: &VolumePath,
+        to: &VolumePath,
+        exchanges: bool,
+    ) -> Result<bool, VolumeError> {
         let file = self.file(from)?;
         let (old, new) = (self.split(from)?, self.split(to)?);
         if old == new {
-            return Ok(());
+            return Ok(false);
         }
+        let mut kept = None;
         match self.lookup(to) {
             Ok(Node::Dir(_)) => return Err(io(to, "rename", "is a directory")),
+            Ok(replaced) if exchanges => kept = Some(replaced),
             Ok(Node::File(replaced)) => self.unlinked(&replaced),
             Err(_) => {}
         }
-        self.change(Some(old), Some((new, Node::File(file))));
-        Ok(())
+        let exchanged = kept.is_some();
+        self.change(vec![(old, kept), (new, Some(Node::File(file)))]);
+        Ok(exchanged)
+    }
+
+    /// Shortens a linked file to at most `len` bytes.
+    pub(super) fn shorten(&mut self, file: &FileRef, len: u64) {
+        let mut file = file.lock();
+        if let Some(excess @ 1..) = file.len().checked_sub(len) {
+            file.content.truncate(usize::try_from(len).unwrap_or(0));
+            self.used = self.used.saturating_sub(excess);
+        }
     }
 
     pub(super) fn remove(&mut self, path: &VolumePath) -> Result<(), VolumeError> {
         let file = self.file(path)?;
         let name = self.split(path)?;
         self.unlinked(&file);
-        self.change(Some(name), None);
+        self.change(vec![(name, None)]);
         Ok(())
     }
 
@@ -206,7 +233,7 @@ impl Tree {
             return Err(io(path, "remove directory", "not empty"));
         }
         let name = self.split(path)?;
-        self.change(Some(name), None);
+        self.change(vec![(name, None)]);
         Ok(())
     }
 
@@ -232,7 +259,7 @@ impl Tree {
                     self.next_dir += 1;
                     self.dirs.insert(id, Dir::default());
                     let name = self.split(&next)?;
-                    self.change(None, Some((name, Node::Dir(id))));
+                    self.change(vec![(name, Some(Node::Dir(id)))]);
                 }
                 Err(error) => return Err(error),
             }
@@ -264,7 +291,7 @@ impl Tree {
         }
         for (index, change) in std::mem::take(&mut self.waiting).into_iter().enumerate() {
             if durable[index] {
-                apply(&mut self.dirs, change);
+                change.apply(&mut self.dirs, |dir| &mut dir.durable);
             } else {
                 self.waiting.push_back(change);
             }
@@ -380,6 +407,7 @@ impl Tree {
         Node::File(Arc::new(Mutex::new(File {
             content: Content::durable(disk),
             linked: true,
+            handles: 0,
         })))
     }
 
@@ -420,19 +448,6 @@ impl File {
 
     pub(super) fn fail_sync(&mut self) {
         self.content.fail_sync();
-    }
-}
-
-fn apply(dirs: &mut BTreeMap<DirId, Dir>, change: Change) {
-    if let Some((dir, name)) = change.gone
-        && let Some(dir) = dirs.get_mut(&dir)
-    {
-        dir.durable.remove(&name);
-    }
-    if let Some(((dir, name), node)) = change.new
-        && let Some(dir) = dirs.get_mut(&dir)
-    {
-        dir.durable.insert(name, node);
     }
 }
 

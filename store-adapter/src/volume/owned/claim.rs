@@ -1,6 +1,6 @@
 //! What the owner of an area does: read targets, replace them, and check that it still owns them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -35,6 +35,8 @@ pub struct Claim {
     /// Tickets whose rename or unlinking failed. A file server may yet execute such a rename, so
     /// they are unlinked before anything else is read or written.
     leftover: Mutex<BTreeSet<VolumePath>>,
+    /// Replaced files that wait to be overwritten, each with its target, oldest first.
+    pub(super) spares: Mutex<VecDeque<(VolumePath, Ticket)>>,
 }
 
 /// A temporary file of the area.
@@ -68,6 +70,7 @@ impl Claim {
             condemned: Mutex::default(),
             doubtful: Mutex::default(),
             leftover: Mutex::default(),
+            spares: Mutex::default(),
         }
     }
 
@@ -188,7 +191,11 @@ impl Claim {
 
     /// Steps 2 and 3 of a replace: the ticket exists, so that a taker can find it, before the
     /// present owner is read.
-    async fn fill(&self, file: &Arc<dyn VolumeFile>, bytes: Bytes) -> Result<(), OwnedError> {
+    pub(super) async fn fill(
+        &self,
+        file: &Arc<dyn VolumeFile>,
+        bytes: Bytes,
+    ) -> Result<(), OwnedError> {
         self.check().await?;
         let wrote = file.write_at(0, &[bytes]).await;
         wrote.map_err(OwnedError::NotApplied)?;
@@ -332,7 +339,7 @@ impl Claim {
     ///
     /// After the first rename and before its answer. Made before it, a crash between the two would
     /// leave a target that looks damaged for ever and never was written.
-    async fn mark(&self, target: &VolumePath) -> Result<(), VolumeError> {
+    pub(super) async fn mark(&self, target: &VolumePath) -> Result<(), VolumeError> {
         if self.marked.lock().contains(target) {
             return Ok(());
         }
@@ -413,7 +420,7 @@ impl Claim {
 
     /// At most one ticket for each call that ran at the same time: none starts before they are
     /// gone.
-    async fn remove_leftover(&self) -> Result<(), OwnedError> {
+    pub(super) async fn remove_leftover(&self) -> Result<(), OwnedError> {
         loop {
             let Some(path) = self.leftover.lock().first().cloned() else {
                 return Ok(());

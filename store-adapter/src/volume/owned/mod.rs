@@ -14,6 +14,7 @@ mod area;
 mod claim;
 mod dir_syncs;
 mod removal;
+mod spares;
 mod take_over;
 
 use std::sync::Arc;

@@ -69,6 +69,9 @@ impl Claim {
     /// In this order a crash leaves a target without a mark, not one that seems lost.
     pub(super) async fn unlink(&self, target: &VolumePath) -> Result<(), VolumeError> {
         self.marked.lock().remove(target);
+        if let Some(spare) = self.take_spare(target) {
+            self.discard(&spare).await;
+        }
         let dir = self.area().dir();
         remove_if_there(self.volume(), &dir.join(&mark_name(target).name)).await?;
         self.files.sync_dir(&dir).await?;

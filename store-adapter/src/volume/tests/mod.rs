@@ -8,11 +8,15 @@ mod owned_harm;
 mod owned_model;
 mod owned_removal;
 mod owned_removal_model;
+mod owned_spares;
 mod owned_syncs;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use bytes::Bytes;
+
+use super::owned::{Claim, OwnedError};
 use super::{MemoryVolume, Overlay, PosixVolume, Volume, VolumePath};
 use crate::runtime::Random;
 
@@ -42,4 +46,17 @@ fn on_each_volume(test: impl AsyncFn(Arc<dyn Volume>)) {
     let posix = PosixVolume::open(dir.path().join("made/by/open")).unwrap();
     super::block_on(test(Arc::new(posix)));
     super::block_on(test(Arc::new(Overlay::new(Arc::new(MemoryVolume::new())))));
+}
+
+async fn replace(
+    claim: &Claim,
+    reuses: bool,
+    target: &VolumePath,
+    bytes: Bytes,
+) -> Result<(), OwnedError> {
+    if reuses {
+        claim.replace_reusing(target, bytes).await
+    } else {
+        claim.replace(target, bytes).await
+    }
 }

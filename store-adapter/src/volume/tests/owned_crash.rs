@@ -10,7 +10,7 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::{counter, path};
+use super::{counter, path, replace};
 use crate::fault::{Fault, plant};
 use crate::ids::{BrokerId, OwnerEpoch};
 use crate::runtime::BoxFuture;
@@ -99,7 +99,8 @@ async fn read_surely(claim: &Claim, target: &VolumePath) -> Option<String> {
     }
 }
 
-/// One instance's life: takes over, checks what it reads, and writes each target twice.
+/// One instance's life: takes over, checks what it reads, and writes each target four times.
+/// The second target reuses its files, for shorter and for longer contents.
 async fn live(files: OwnedFiles, instance: u64, known: Arc<Mutex<Known>>) {
     let claim = take_over(&files, instance).await;
     for target in targets() {
@@ -114,12 +115,13 @@ async fn live(files: OwnedFiles, instance: u64, known: Arc<Mutex<Known>>) {
         }
     }
     known.lock().uncertain = None;
-    for round in 0..2 {
+    for (round, padding) in ["....", "..", "", "......"].into_iter().enumerate() {
         for target in targets() {
-            let text = format!("{instance}-{round}");
+            let text = format!("{instance}-{round}{padding}");
+            let reuses = target == targets()[1];
             let before = known.lock().acknowledged.get(&target).cloned();
             known.lock().uncertain = Some((target.clone(), text.clone()));
-            let outcome = claim.replace(&target, Bytes::from(text.clone())).await;
+            let outcome = replace(&claim, reuses, &target, Bytes::from(text.clone())).await;
             let now = match outcome {
                 Ok(()) => Some(text),
                 Err(OwnedError::NotApplied(_)) => {

@@ -207,7 +207,8 @@ impl GroupFiles for VolumeGroupFiles {
         Box::pin(async move {
             let claim = self.claimed(slot)?;
             let (path, _) = self.path_of(&claim, group).await?;
-            let replaced = self.files.replace(&claim, &path, &file).await;
+            let bytes = super::encode(&path, &file).map_err(file_error)?;
+            let replaced = claim.replace_reusing(&path, bytes).await;
             replaced.map_err(file_error)
         })
     }

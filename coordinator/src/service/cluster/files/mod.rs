@@ -130,16 +130,7 @@ impl Files {
         path: &VolumePath,
         value: &T,
     ) -> Result<(), OwnedError> {
-        let invalid = |why| OwnedError::Damaged {
-            path: path.to_string(),
-            why,
-        };
-        let bytes = with_sum(&format::encode(value).map_err(|error| invalid(error.to_string()))?);
-        if bytes.len() as u64 > T::LEN_MAX {
-            // It could not be read again.
-            return Err(invalid(format!("it would exceed {} bytes", T::LEN_MAX)));
-        }
-        claim.replace(path, bytes).await
+        claim.replace(path, encode(path, value)?).await
     }
 
     /// The names in `dir`, believed also for what is not there: the listing follows an own create.
@@ -168,4 +159,18 @@ impl Files {
             _ => Ok(()),
         }
     }
+}
+
+/// The bytes of the file at `path`, with their checksum.
+fn encode<T: Format>(path: &VolumePath, value: &T) -> Result<bytes::Bytes, OwnedError> {
+    let invalid = |why| OwnedError::Damaged {
+        path: path.to_string(),
+        why,
+    };
+    let bytes = with_sum(&format::encode(value).map_err(|error| invalid(error.to_string()))?);
+    if bytes.len() as u64 > T::LEN_MAX {
+        // It could not be read again.
+        return Err(invalid(format!("it would exceed {} bytes", T::LEN_MAX)));
+    }
+    Ok(bytes)
 }

@@ -104,7 +104,7 @@ impl SlotFiles for VolumeSlotFiles {
         Box::pin(async move {
             let claim = self.claimed(slot)?;
             let path = Place::TxnSlot(slot).path();
-            let replaced = claim.replace(&path, text.bytes().clone()).await;
+            let replaced = claim.replace_reusing(&path, text.bytes().clone()).await;
             replaced.map_err(file_error)
         })
     }

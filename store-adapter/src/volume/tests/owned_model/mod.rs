@@ -19,7 +19,7 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::{counter, path};
+use super::{counter, path, replace};
 use crate::fault::{Fault, plant};
 use crate::ids::{BrokerId, OwnerEpoch};
 use crate::runtime::BoxFuture;
@@ -123,7 +123,7 @@ async fn read(claim: &Claim) -> Result<Writes, OwnedError> {
 async fn owner(
     files: OwnedFiles,
     number: u8,
-    writes: u8,
+    bounds: Bounds,
     acknowledged: Arc<Mutex<Writes>>,
 ) -> Result<(), OwnedError> {
     let instance = u64::from(number) + 1;
@@ -142,10 +142,10 @@ async fn owner(
         }
     };
     let mut known = read(&claim).await?;
-    for write in 0..writes {
+    for write in 0..bounds.writes {
         let id = number * 2 + write;
         known.insert(id);
-        match claim.replace(&target(), encode(&known)).await {
+        match replace(&claim, bounds.reuses, &target(), encode(&known)).await {
             Ok(()) => {
                 acknowledged.lock().insert(id);
             }
@@ -182,7 +182,7 @@ impl World {
             let gate = Gate::default();
             let mount = Arc::new(volume.mount(Arc::new(gate.clone()), None));
             let files = OwnedFiles::new(mount, counter(u64::from(number) << 32));
-            let task = owner(files, number, bounds.writes, acknowledged.clone());
+            let task = owner(files, number, bounds, acknowledged.clone());
             let task: Option<Task> = Some(Box::pin(task));
             Owner { gate, task }
         });
@@ -313,7 +313,13 @@ fn bounds(owners: usize, writes: u8, late: u8) -> Bounds {
         writes,
         late,
         second_sweep: true,
+        reuses: false,
     }
+}
+
+/// With new tickets, and with reused ones.
+fn both(bounds: Bounds) -> [Bounds; 2] {
+    [false, true].map(|reuses| Bounds { reuses, ..bounds })
 }
 
 #[test]
@@ -321,6 +327,12 @@ fn the_code_loses_nothing_with_two_owners() {
     let most = search_code(bounds(2, 1, 0)).unwrap_or_else(|lost| panic!("lost by {lost:?}"));
     // One owner after the other.
     assert_eq!(most, 2);
+}
+
+#[test]
+fn the_code_loses_nothing_with_reused_tickets() {
+    let [_, reusing] = both(bounds(2, 2, 0));
+    assert_eq!(search_code(reusing), Ok(4));
 }
 
 #[test]
@@ -340,7 +352,7 @@ fn the_code_does_the_steps_of_the_model() {
     let mut acknowledged = BTreeSet::new();
     for seed in 0..500 {
         let mut rng = fastrand::Rng::with_seed(seed);
-        let mut world = World::new(bounds(3, 2, 2));
+        let mut world = World::new(both(bounds(3, 2, 2))[usize::from(seed % 2 == 1)]);
         // Often one owner for a while, or else nobody is left to acknowledge anything.
         let mut favourite = rng.usize(0..3);
         while let Some(any) = rng.choice(world.model.choices()) {
@@ -365,10 +377,12 @@ fn the_code_does_the_steps_of_the_model() {
 }
 
 fn model_loses_nothing(bounds: Bounds) {
-    let searched = model::search(&bounds).unwrap_or_else(|lost| panic!("lost: {lost:?}"));
-    println!("{bounds:?}: {searched:?}");
-    let all = u32::from(bounds.writes) * u32::try_from(bounds.owners).unwrap();
-    assert_eq!(searched.most_acknowledged, all);
+    for bounds in both(bounds) {
+        let searched = model::search(&bounds).unwrap_or_else(|lost| panic!("lost: {lost:?}"));
+        println!("{bounds:?}: {searched:?}");
+        let all = u32::from(bounds.writes) * u32::try_from(bounds.owners).unwrap();
+        assert_eq!(searched.most_acknowledged, all);
+    }
 }
 
 #[test]
@@ -388,5 +402,7 @@ fn the_model_without_the_second_sweep_loses_a_write() {
         second_sweep: false,
         ..bounds(2, 1, 0)
     };
-    assert!(model::search(&bounds).is_err(), "the search is blind");
+    for bounds in both(bounds) {
+        assert!(model::search(&bounds).is_err(), "the search is blind");
+    }
 }

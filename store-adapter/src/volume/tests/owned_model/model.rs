@@ -21,6 +21,8 @@ pub(super) struct Bounds {
     /// How many renames may be answered by an error and executed later, or never.
     pub(super) late: u8,
     pub(super) second_sweep: bool,
+    /// Whether writes exchange their ticket with the target, and overwrite it next time.
+    pub(super) reuses: bool,
 }
 
 /// What happens next.
@@ -52,6 +54,10 @@ pub(super) enum At {
     OldClaims,
     Open,
     WriteTicket,
+    /// Opens the ticket that the last write left.
+    Recycle,
+    /// That ticket was swept.
+    DropSpare,
     Check,
     RefuseStale,
     RenameTarget,
@@ -169,7 +175,10 @@ impl Model {
                 let first = owner.claims_seen.trailing_zeros() + 1;
                 (StepOp::Remove, format!("own-1.{first}"))
             }
-            At::GiveWay | At::RefuseStale | At::Undo { .. } => (StepOp::Remove, own_ticket()),
+            At::GiveWay | At::RefuseStale | At::DropSpare | At::Undo { .. } => {
+                (StepOp::Remove, own_ticket())
+            }
+            At::Recycle => (StepOp::CreateNew, own_ticket()),
             At::RenameCurrent | At::RenameTarget => (StepOp::Rename, own_ticket()),
             At::Open => (StepOp::Open, "slot-0.json".to_owned()),
             At::Check | At::CheckAgain => (StepOp::Read, "current.json".to_owned()),
@@ -311,6 +320,13 @@ impl Model {
                 self.make_ticket(index, owner, owner.known);
                 At::Check
             }
+            At::Recycle if self.tickets & (1 << self.ticket(index)) != 0 => {
+                owner.known |= bit(index, bounds.writes - owner.writes_left);
+                self.content[self.ticket(index)] = owner.known;
+                At::Check
+            }
+            At::Recycle => At::DropSpare,
+            At::DropSpare => At::WriteTicket,
             At::Check if self.current == Some(index) => At::RenameTarget,
             At::Check => At::RefuseStale,
             At::RefuseStale => {
@@ -320,7 +336,15 @@ impl Model {
             At::RenameTarget if self.rename(self.ticket(index), true) => {
                 self.acknowledged |= write();
                 owner.writes_left -= 1;
-                next_write(owner)
+                if !bounds.reuses {
+                    return next_write(owner);
+                }
+                // The ticket's name stays, with content that nobody reads.
+                self.tickets |= 1 << self.ticket(index);
+                match next_write(owner) {
+                    At::Done => At::Done,
+                    _ => At::Recycle,
+                }
             }
             At::RenameTarget => At::CheckAgain,
             At::CheckAgain if self.current == Some(index) => At::Undo { taking: false },
@@ -330,6 +354,7 @@ impl Model {
                 if taking { At::Claim } else { At::Open }
             }
             // The area has another owner.
+            At::CheckAgain if bounds.reuses => At::RefuseStale,
             _ => At::Done,
         }
     }

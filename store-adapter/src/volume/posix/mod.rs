@@ -3,32 +3,29 @@
 //! Every system call happens while its future is polled and blocks the polling thread; debug
 //! builds refuse to be polled where a tokio runtime is current.
 
-use std::io::IoSlice;
+mod file;
+#[cfg(target_os = "linux")]
+mod reuse;
+
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rustix::buffer::spare_capacity;
-use rustix::fs::{FileType, Mode, OFlags};
+use rustix::fs::{Mode, OFlags};
 use rustix::io::{Errno, retry_on_intr};
-use smallvec::SmallVec;
 
+use self::file::PosixFile;
 use super::range::OpenFile;
-use super::{
-    DirEntry, FileRange, Space, Volume, VolumeError, VolumeFile, VolumeFuture, VolumePath, system,
-};
-
-/// The most bytes of one write call. Buffered writes of 512 KiB and more fall into a slow mode of
-/// the page cache (large folios) on some kernels.
-const WRITE_CALL_BYTES: usize = 256 * 1024;
-/// The most buffers of one write call: Linux's `IOV_MAX`.
-const WRITE_CALL_PARTS: usize = 1024;
+use super::{DirEntry, Space, Volume, VolumeError, VolumeFile, VolumeFuture, VolumePath, system};
 
 /// A volume on a mounted file system.
 #[derive(Debug)]
 pub struct PosixVolume {
     root: PathBuf,
+    /// Whether the file system is one on which replaced files are reused.
+    #[cfg(target_os = "linux")]
+    reuses: bool,
 }
 
 impl PosixVolume {
@@ -39,7 +36,7 @@ impl PosixVolume {
     pub fn existing(root: impl Into<PathBuf>) -> Result<Self, VolumeError> {
         let root = root.into();
         match root.canonicalize() {
-            Ok(real) if real.is_dir() => Ok(Self { root: real }),
+            Ok(real) if real.is_dir() => Ok(Self::at(real)),
             Ok(_) => Err(VolumeError::Io {
                 path: root.display().to_string(),
                 what: "use as a directory",
@@ -86,7 +83,15 @@ impl PosixVolume {
                 Ok(()) => {}
             }
         }
-        Ok(Self { root: real })
+        Ok(Self::at(real))
+    }
+
+    fn at(root: PathBuf) -> Self {
+        Self {
+            #[cfg(target_os = "linux")]
+            reuses: reuse::is_supported(&root),
+            root,
+        }
     }
 
     /// Where the volume is on this machine.
@@ -203,6 +208,35 @@ impl Volume for PosixVolume {
         })
     }
 
+    #[cfg(target_os = "linux")]
+    fn swap<'a>(&'a self, from: &'a VolumePath, to: &'a VolumePath) -> VolumeFuture<'a, bool> {
+        blocking(move || {
+            let (old, new) = (self.full(from), self.full(to));
+            let failed = |errno| error(from, "rename", errno);
+            if self.reuses && reuse::exchange(&old, &new).map_err(failed)? {
+                return Ok(true);
+            }
+            rustix::fs::rename(&old, &new).map_err(failed)?;
+            Ok(false)
+        })
+    }
+
+    #[cfg(target_os = "linux")]
+    fn recycle<'a>(
+        &'a self,
+        path: &'a VolumePath,
+        len: u64,
+    ) -> VolumeFuture<'a, Option<Arc<dyn VolumeFile>>> {
+        blocking(move || {
+            // Without NONBLOCK, the call would wait for another process's lease to end.
+            let flags = OFlags::RDWR | OFlags::NOFOLLOW | OFlags::NONBLOCK;
+            let file = self.open_file(path, flags, "open")?;
+            let seized = reuse::seize(&file.file.fd, len);
+            let seized = seized.map_err(|errno| error(path, "truncate", errno))?;
+            Ok(seized.then(|| shared(file)))
+        })
+    }
+
     fn remove<'a>(&'a self, path: &'a VolumePath) -> VolumeFuture<'a, ()> {
         blocking(move || {
             rustix::fs::unlink(self.full(path)).map_err(|errno| error(path, "remove", errno))
@@ -238,150 +272,6 @@ impl Volume for PosixVolume {
                 total: stat.f_blocks.saturating_mul(stat.f_frsize),
             })
         })
-    }
-}
-
-/// An open file of a [`PosixVolume`].
-#[derive(Debug)]
-struct PosixFile {
-    file: Arc<OpenFile>,
-    path: VolumePath,
-}
-
-impl PosixFile {
-    fn len(&self) -> Result<u64, VolumeError> {
-        let stat = retry_on_intr(|| rustix::fs::fstat(&self.file.fd))
-            .map_err(|errno| error(&self.path, "stat", errno))?;
-        if FileType::from_raw_mode(stat.st_mode).is_dir() {
-            return Err(error(&self.path, "read", Errno::ISDIR));
-        }
-        Ok(u64::try_from(stat.st_size).unwrap_or(0))
-    }
-
-    /// Reads `len` bytes, or what there is of them. The file's length bounds the buffer.
-    fn read_range(&self, offset: u64, len: usize) -> Result<Bytes, VolumeError> {
-        let there = self.len()?.saturating_sub(offset);
-        self.read_exactly(
-            offset,
-            len.min(usize::try_from(there).unwrap_or(usize::MAX)),
-        )
-    }
-
-    /// Reads `len` bytes, or fewer if the file became shorter.
-    fn read_exactly(&self, offset: u64, len: usize) -> Result<Bytes, VolumeError> {
-        let mut buffer: Vec<u8> = Vec::new();
-        buffer
-            .try_reserve_exact(len)
-            .map_err(|_| error(&self.path, "read", Errno::NOMEM))?;
-        while buffer.len() < len {
-            let at = offset + buffer.len() as u64;
-            match rustix::io::pread(&self.file.fd, spare_capacity(&mut buffer), at) {
-                Ok(0) => break,
-                Ok(_) | Err(Errno::INTR) => {}
-                Err(errno) => return Err(error(&self.path, "read", errno)),
-            }
-        }
-        // The allocator may have given more room than was asked for.
-        buffer.truncate(len);
-        Ok(Bytes::from(buffer))
-    }
-
-    fn write_all(&self, mut offset: u64, parts: &[Bytes]) -> Result<(), VolumeError> {
-        // Where the next byte to write is: the part, and the position in it.
-        let (mut part, mut within) = (0, 0);
-        loop {
-            while parts.get(part).is_some_and(|bytes| within == bytes.len()) {
-                (part, within) = (part + 1, 0);
-            }
-            if part == parts.len() {
-                return Ok(());
-            }
-            let slices = next_call(&parts[part..], within);
-            let mut written = match rustix::io::pwritev(&self.file.fd, &slices, offset) {
-                Ok(0) => return Err(error(&self.path, "write", Errno::IO)),
-                Ok(written) => written,
-                Err(Errno::INTR) => continue,
-                Err(errno) => return Err(error(&self.path, "write", errno)),
-            };
-            offset += written as u64;
-            while written > 0 {
-                let step = written.min(parts[part].len() - within);
-                (within, written) = (within + step, written - step);
-                if within == parts[part].len() {
-                    (part, within) = (part + 1, 0);
-                }
-            }
-        }
-    }
-}
-
-/// The buffers of one write call: from `within` the first part on, as much as one call takes.
-fn next_call(parts: &[Bytes], mut within: usize) -> SmallVec<[IoSlice<'_>; 64]> {
-    let mut slices = SmallVec::new();
-    let mut room = WRITE_CALL_BYTES;
-    for bytes in parts {
-        if room == 0 || slices.len() == WRITE_CALL_PARTS {
-            break;
-        }
-        let take = room.min(bytes.len() - within);
-        if take > 0 {
-            slices.push(IoSlice::new(&bytes[within..within + take]));
-        }
-        room -= take;
-        within = 0;
-    }
-    slices
-}
-
-impl VolumeFile for PosixFile {
-    fn write_at<'a>(&'a self, offset: u64, parts: &'a [Bytes]) -> VolumeFuture<'a, ()> {
-        blocking(move || self.write_all(offset, parts))
-    }
-
-    fn read_at(&self, offset: u64, len: usize) -> VolumeFuture<'_, Bytes> {
-        blocking(move || self.read_range(offset, len))
-    }
-
-    fn sync_data(&self) -> VolumeFuture<'_, ()> {
-        blocking(move || {
-            system::sync_data(&self.file.fd).map_err(|errno| error(&self.path, "sync", errno))
-        })
-    }
-
-    fn allocate(&self, len: u64) -> VolumeFuture<'_, ()> {
-        blocking(move || {
-            if len == 0 {
-                return Ok(());
-            }
-            // A file system that can't reserve finds out about missing room at the write.
-            let reserved = system::reserve(&self.file.fd, len).map(drop);
-            reserved.map_err(|errno| error(&self.path, "reserve space", errno))
-        })
-    }
-
-    fn occupy(&self, len: u64) -> VolumeFuture<'_, ()> {
-        blocking(move || {
-            let occupied = match system::reserve(&self.file.fd, len.max(1)) {
-                Ok(false) => system::fill(&self.file.fd, len),
-                reserved => reserved.map(drop),
-            };
-            occupied.map_err(|errno| error(&self.path, "reserve space", errno))
-        })
-    }
-
-    fn make_private(&self) -> VolumeFuture<'_, ()> {
-        blocking(move || {
-            let changed = rustix::fs::fchmod(&self.file.fd, Mode::RUSR | Mode::WUSR);
-            changed.map_err(|errno| error(&self.path, "change permissions", errno))
-        })
-    }
-
-    fn size(&self) -> VolumeFuture<'_, u64> {
-        blocking(move || self.len())
-    }
-
-    fn range(&self, offset: u64, len: usize) -> Option<FileRange> {
-        FileRange::new(&self.file, offset, len)
     }
 }
 
@@ -464,17 +354,6 @@ mod tests {
         assert_eq!(root, "the data directory: no space left");
         let other = of(Errno::IO).to_string();
         assert!(other.starts_with("a: failed to write: "), "{other}");
-    }
-
-    #[test]
-    fn one_call_writes_a_bounded_slice() {
-        let large = vec![Bytes::from(vec![0; 200_000]); 3];
-        let lens = |slices: &[IoSlice<'_>]| slices.iter().map(|s| s.len()).collect::<Vec<_>>();
-        assert_eq!(lens(&next_call(&large, 0)), [200_000, 62_144]);
-        assert_eq!(lens(&next_call(&large, 199_999)), [1, 200_000, 62_143]);
-        let many = vec![Bytes::from_static(b"x"); 5000];
-        assert_eq!(next_call(&many, 0).len(), WRITE_CALL_PARTS);
-        assert!(next_call(&[], 0).is_empty());
     }
 
     #[test]

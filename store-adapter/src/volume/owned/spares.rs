@@ -1,0 +1,96 @@
+//! Replacing a file that changes often: the replaced file becomes the next ticket, a *spare*.
+//!
+//! Overwriting a file costs half as much as creating one and freeing another. A spare is fenced
+//! like any ticket: it exists before the owner is read, and a taker unlinks it. It is overwritten
+//! only after the directory sync that made its replacement durable, and only if nobody else can
+//! read it. After any failure it is unlinked, so its name never serves a second attempt.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::claim::Ticket;
+use super::{Claim, OwnedError};
+use crate::volume::{VolumeFile, VolumePath};
+
+/// The most spares of one area.
+const SPARES_MAX: usize = 16;
+
+impl Claim {
+    /// Like [`Claim::replace`], but faster where the volume can reuse files. It may leave the
+    /// previous content in the area's directory until the next takeover.
+    ///
+    /// # Errors
+    /// As for [`Claim::replace`].
+    pub async fn replace_reusing(
+        &self,
+        target: &VolumePath,
+        bytes: Bytes,
+    ) -> Result<(), OwnedError> {
+        self.remove_leftover().await?;
+        let (ticket, file) = self.ticket_for(target, bytes.len() as u64).await?;
+        let filled = self.fill(&file, bytes).await;
+        // A reader of the target would wait for a recycled file to be closed.
+        drop(file);
+        let published = match filled {
+            Ok(()) => self.publish(&ticket, target).await,
+            Err(error) => Err(error),
+        };
+        match published {
+            Ok(true) => self.keep_spare(target, ticket).await,
+            Ok(false) => {}
+            Err(error) => {
+                self.discard(&ticket).await;
+                return Err(error);
+            }
+        }
+        self.mark(target).await.map_err(OwnedError::MaybeApplied)
+    }
+
+    /// The target's spare if it can be overwritten with `len` bytes, or else a new ticket.
+    async fn ticket_for(
+        &self,
+        target: &VolumePath,
+        len: u64,
+    ) -> Result<(Ticket, Arc<dyn VolumeFile>), OwnedError> {
+        if let Some(spare) = self.take_spare(target) {
+            match self.volume().recycle(&spare.path, len).await {
+                Ok(Some(file)) => return Ok((spare, file)),
+                Ok(None) | Err(_) => self.discard(&spare).await,
+            }
+        }
+        self.new_ticket().await
+    }
+
+    /// Makes the ticket the target, durably. Returns whether its name now holds the replaced file.
+    async fn publish(&self, ticket: &Ticket, target: &VolumePath) -> Result<bool, OwnedError> {
+        let kept = match self.volume().swap(&ticket.path, target).await {
+            Ok(kept) => kept,
+            Err(error) if error.is_not_found() && self.check().await == Err(OwnedError::Stale) => {
+                return Err(OwnedError::Stale);
+            }
+            // Unlike after a rename, a ticket that still exists proves nothing.
+            Err(error) => return Err(OwnedError::MaybeApplied(error)),
+        };
+        let synced = self.files.sync_dir(&target.parent()).await;
+        synced.map(|()| kept).map_err(OwnedError::MaybeApplied)
+    }
+
+    pub(super) fn take_spare(&self, target: &VolumePath) -> Option<Ticket> {
+        let mut spares = self.spares.lock();
+        let index = spares.iter().position(|(of, _)| of == target)?;
+        spares.remove(index).map(|(_, spare)| spare)
+    }
+
+    async fn keep_spare(&self, target: &VolumePath, spare: Ticket) {
+        let evicted = {
+            let mut spares = self.spares.lock();
+            spares.push_back((target.clone(), spare));
+            let is_full = spares.len() > SPARES_MAX;
+            spares.pop_front_if(|_| is_full)
+        };
+        if let Some((_, oldest)) = evicted {
+            self.discard(&oldest).await;
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! Reused files: what readers, backups and takeovers see of them.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::{counter, on_each_volume, path};
+use crate::ids::{BrokerId, OwnerEpoch};
+use crate::volume::owned::{Area, Claim, OwnedError, OwnedFiles, PresentOwner};
+use crate::volume::{MemoryVolume, Volume, block_on};
+
+const AREA: Area = Area::GroupSlot(0);
+const TARGET: &str = "state/a";
+
+async fn take_over(volume: &Arc<dyn Volume>, instance: u64) -> Claim {
+    volume.create_dir_all(&path("state")).await.unwrap();
+    let owner = PresentOwner {
+        epoch: OwnerEpoch::single(instance),
+        broker: BrokerId(0),
+        instance,
+    };
+    let files = OwnedFiles::new(volume.clone(), counter(instance << 32));
+    files.take_over(AREA, owner).await.unwrap()
+}
+
+async fn write(claim: &Claim, name: &str, text: &'static str) {
+    let (target, bytes) = (path(name), Bytes::from(text));
+    claim.replace_reusing(&target, bytes).await.unwrap();
+    assert_eq!(claim.volume().read(&target, 100).await.unwrap(), text);
+}
+
+async fn rewrite(claim: &Claim) {
+    for text in ["a long content", "short", "", "the longest content", "x"] {
+        write(claim, TARGET, text).await;
+    }
+}
+
+async fn spares(volume: &Arc<dyn Volume>) -> usize {
+    let names = volume.list(&AREA.dir()).await.unwrap();
+    names.iter().filter(|it| it.name.starts_with("t-")).count()
+}
+
+#[test]
+fn an_open_file_keeps_its_content() {
+    on_each_volume(async |volume| {
+        let claim = take_over(&volume, 1).await;
+        rewrite(&claim).await;
+        write(&claim, TARGET, "being read").await;
+        let reader = volume.open(&path(TARGET)).await.unwrap();
+        rewrite(&claim).await;
+        assert_eq!(reader.read_at(0, 100).await.unwrap(), "being read");
+    });
+}
+
+#[test]
+fn a_takeover_removes_spares_and_fences_their_owner() {
+    on_each_volume(async |volume| {
+        let former = take_over(&volume, 1).await;
+        rewrite(&former).await;
+        take_over(&volume, 2).await;
+        let late = former.replace_reusing(&path(TARGET), "late".into()).await;
+        assert_eq!(late, Err(OwnedError::Stale));
+        assert_eq!(volume.read(&path(TARGET), 100).await.unwrap(), "x");
+        assert_eq!(spares(&volume).await, 0);
+    });
+}
+
+#[test]
+fn spares_are_limited_and_go_with_their_target() {
+    let volume: Arc<dyn Volume> = Arc::new(MemoryVolume::new());
+    block_on(async {
+        let claim = take_over(&volume, 1).await;
+        for number in 0..40 {
+            write(&claim, &format!("state/{}", number / 2), "x").await;
+        }
+        assert_eq!(spares(&volume).await, 16);
+        claim.remove(&path("state/19")).await.unwrap();
+        assert_eq!(spares(&volume).await, 15);
+    });
+}
+
+#[cfg(target_os = "linux")]
+mod on_disk {
+    use std::fs;
+    use std::os::unix::fs::symlink;
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use super::*;
+    use crate::volume::PosixVolume;
+
+    fn start() -> (tempfile::TempDir, Claim) {
+        let dir = tempfile::tempdir().unwrap();
+        let volume: Arc<dyn Volume> = Arc::new(PosixVolume::open(dir.path()).unwrap());
+        let claim = block_on(take_over(&volume, 1));
+        block_on(rewrite(&claim));
+        (dir, claim)
+    }
+
+    #[test]
+    fn only_ext4_and_xfs_reuse_files() {
+        let (dir, claim) = start();
+        let kind = rustix::fs::statfs(dir.path()).unwrap().f_type;
+        let expected = usize::from([0xef53, 0x5846_5342].contains(&kind));
+        assert_eq!(block_on(spares(claim.volume())), expected);
+    }
+
+    #[test]
+    fn a_hard_linked_backup_keeps_its_content() {
+        let (dir, claim) = start();
+        let area = fs::read_dir(dir.path().join(AREA.dir().as_str())).unwrap();
+        let files = area.map(|entry| entry.unwrap().path());
+        let mut backup = Vec::new();
+        for file in files.chain([dir.path().join(TARGET)]) {
+            let link = dir.path().join(format!("backup-{}", backup.len()));
+            fs::hard_link(&file, &link).unwrap();
+            backup.push((link, fs::read(file).unwrap()));
+        }
+        block_on(write(&claim, TARGET, "after the backup"));
+        block_on(write(&claim, TARGET, "later still"));
+        block_on(write(&claim, TARGET, "and again"));
+        for (link, content) in backup {
+            assert_eq!(fs::read(link).unwrap(), content);
+        }
+    }
+
+    #[test]
+    fn a_link_or_directory_in_place_of_the_target_is_not_reused() {
+        let (dir, claim) = start();
+        let (target, other) = (dir.path().join(TARGET), dir.path().join("other"));
+        fs::write(&other, "x").unwrap();
+        fs::remove_file(&target).unwrap();
+        symlink(&other, &target).unwrap();
+        block_on(write(&claim, TARGET, "first"));
+        block_on(write(&claim, TARGET, "second"));
+        assert_eq!(fs::read(other).unwrap(), b"x");
+        fs::remove_file(&target).unwrap();
+        fs::create_dir(&target).unwrap();
+        block_on(claim.replace_reusing(&path(TARGET), "y".into())).unwrap_err();
+        assert!(target.is_dir());
+    }
+
+    /// Opening a spare breaks its lease, which must not end the process.
+    #[test]
+    fn concurrent_readers_see_whole_contents() {
+        let (dir, claim) = start();
+        let contents = [vec![b'a'; 9_000], vec![b'b'; 300], vec![b'c'; 5_000]].map(Bytes::from);
+        let write = |bytes: &Bytes| block_on(claim.replace_reusing(&path(TARGET), bytes.clone()));
+        write(&contents[0]).unwrap();
+        let is_done = AtomicBool::new(false);
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                while !is_done.load(Ordering::Relaxed) {
+                    let read = fs::read(dir.path().join(TARGET)).unwrap();
+                    assert!(contents.contains(&read.into()));
+                    for entry in fs::read_dir(dir.path().join(AREA.dir().as_str())).unwrap() {
+                        drop(fs::read(entry.unwrap().path()));
+                    }
+                }
+            });
+            let written = contents.iter().cycle().take(500).try_for_each(write);
+            is_done.store(true, Ordering::Relaxed);
+            written.unwrap();
+        });
+    }
+}
