@@ -303,6 +303,11 @@ impl Running {
             tracing::warn!(%error, "failed to mark this broker as draining");
         }
         self.broker.txns().flushed(FLUSH_FOR).await;
+        tokio::select! {
+            biased;
+            () = self.history.flushed() => {}
+            () = self.broker.env().clock.sleep(FLUSH_FOR) => {}
+        }
         self.broker.relinquish().await;
         if let Err(error) = self.node.stop().await {
             tracing::warn!(%error, "failed to release this broker's ownership at shutdown");

@@ -27,8 +27,11 @@ pub use crate::metrics::HistoryCounters;
 const QUEUE_MAX: usize = 4096;
 /// Partitions and groups of the transitions that wait; further ones are lost.
 const QUEUE_NAMES_MAX: usize = 1 << 18;
-/// Transitions that are taken from the queue for one round of writes.
-const ROUND_MAX: usize = 256;
+/// The time between rounds of writes under load. A thread wake-up and a write for each transition
+/// would cost a fifteenth of the broker's CPU time.
+const ROUND_INTERVAL: Duration = Duration::from_millis(50);
+/// How much unused time is saved up, so that a quiet broker writes each transition at once.
+const BURST: Duration = Duration::from_secs(5);
 /// Length at which a file is closed and the next one begun, bytes.
 const FILE_BYTES_MAX: u64 = 256 << 10;
 /// Bytes of a slot's closed files that are kept; older files are removed.
@@ -62,6 +65,8 @@ struct Record {
 enum Order {
     Record(Record),
     Read(u32, Arc<str>, oneshot::Sender<Result<HistoryRead, String>>),
+    /// The sender is dropped when everything before it is written.
+    Flush(oneshot::Sender<()>),
 }
 
 /// The journal. When the last clone is dropped its io task ends.
@@ -109,6 +114,14 @@ impl History {
     /// What was lost since the process began.
     pub fn counters(&self) -> &Arc<HistoryCounters> {
         &self.counters
+    }
+
+    /// Waits until the queued transitions are written.
+    pub(crate) async fn flushed(&self) {
+        let (done, dropped) = oneshot::channel();
+        if self.orders.send(Order::Flush(done)).await.is_ok() {
+            dropped.await.unwrap_or_default();
+        }
     }
 
     /// What is kept of an id of `slot`, of earlier owners too.
@@ -186,6 +199,8 @@ struct Keeper {
 impl Keeper {
     async fn run(mut self, mut queue: mpsc::Receiver<Order>) {
         let mut next = None;
+        // Each round adds its interval. Rounds wait once this is over `BURST` ahead of the clock.
+        let mut due = Duration::ZERO;
         loop {
             let first = match next.take() {
                 Some(order) => Some(order),
@@ -193,13 +208,23 @@ impl Keeper {
             };
             match first {
                 None => return,
+                Some(Order::Flush(done)) => drop(done),
                 Some(Order::Read(slot, id, reply)) => {
+                    // The reader ended a round early. The rest of that round does not wait again.
+                    due = due.saturating_sub(ROUND_INTERVAL);
                     let read = self.read(slot, &id).await;
                     if reply.send(read.map_err(|error| error.to_string())).is_err() {
                         tracing::trace!("transaction history request was canceled");
                     }
                 }
-                Some(Order::Record(first)) => next = self.round(first, &mut queue).await,
+                Some(Order::Record(first)) => {
+                    let now = self.env.clock.monotonic();
+                    due = due.max(now) + ROUND_INTERVAL;
+                    if let Some(early) = due.checked_sub(now + BURST) {
+                        self.env.clock.sleep(early).await;
+                    }
+                    next = self.round(first, &mut queue).await;
+                }
             }
         }
     }
@@ -220,7 +245,7 @@ impl Keeper {
                 }
             }
             rooms.push(room);
-            if rooms.len() < ROUND_MAX {
+            if rooms.len() < QUEUE_MAX {
                 match queue.try_recv() {
                     Ok(Order::Record(record)) => taken = Some(record),
                     Ok(other) => next = Some(other),

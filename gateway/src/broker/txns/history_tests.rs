@@ -190,3 +190,31 @@ async fn large_transactions_fill_the_queue_sooner() {
     stuck.unwrap();
     assert_eq!(history.counters().dropped.load(Ordering::Relaxed), 1);
 }
+
+#[derive(Debug, Default)]
+struct Writes(std::sync::atomic::AtomicU64);
+
+impl StepHook for Writes {
+    fn before(&self, step: &Step) -> BoxFuture<'static, StepOutcome> {
+        let is_write = step.op == StepOp::WriteAt;
+        self.0.fetch_add(is_write.into(), Ordering::Relaxed);
+        Box::pin(std::future::ready(StepOutcome::Proceed))
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn under_load_transitions_share_writes_and_a_flush_waits_for_them() {
+    let (volume, writes) = (MemoryVolume::new(), Arc::new(Writes::default()));
+    let clock = Env::real().clock;
+    let history = start(&volume.mount(writes.clone(), None), 1);
+    for txn_seq in 0..500 {
+        history.record(SLOT, "tx", &transition(txn_seq, "a"));
+        clock.sleep(Duration::from_millis(1)).await;
+    }
+    history.flushed().await;
+    let allowed = (BURST + clock.monotonic()).div_duration_f64(ROUND_INTERVAL) + 1.0;
+    let writes = u32::try_from(writes.0.load(Ordering::Relaxed)).unwrap();
+    assert!(f64::from(writes) <= allowed, "{writes} of {allowed}");
+    let found = read(&start(&volume, 2), "tx").await;
+    assert_eq!(found, ((0..500).collect(), 0));
+}
