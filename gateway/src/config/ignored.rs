@@ -19,7 +19,7 @@ pub(super) const FAMILIES: &[(&str, &str)] = &[
     ),
     (
         "log.cleaner.",
-        "compaction is a single task that runs at most half of the time and has no I/O buffers",
+        "compaction is a single task that has no I/O buffers",
     ),
     ("log.index.", "Fencepost does not use Kafka's index files"),
     ("log.preallocate", OWN_FILES),

@@ -17,6 +17,8 @@ const REST_MAX: Duration = Duration::from_secs(1);
 pub struct Pace {
     clock: Arc<dyn Clock>,
     bytes_per_second: Option<NonZeroU64>,
+    /// The longest rest for the time that work took.
+    rest_max: Duration,
     /// When the last rest ended.
     since: Duration,
     /// Read and written since then.
@@ -29,8 +31,17 @@ impl Pace {
         Self {
             clock: Arc::clone(clock),
             bytes_per_second,
+            rest_max: REST_MAX,
             since: clock.monotonic(),
             bytes: 0,
+        }
+    }
+
+    /// Like [`Pace::new`], but rests only to keep to `bytes_per_second`.
+    pub fn of_bytes(clock: &Arc<dyn Clock>, bytes_per_second: Option<NonZeroU64>) -> Self {
+        Self {
+            rest_max: Duration::ZERO,
+            ..Self::new(clock, bytes_per_second)
         }
     }
 
@@ -38,7 +49,7 @@ impl Pace {
     pub async fn after(&mut self, bytes: u64) {
         self.bytes = self.bytes.saturating_add(bytes);
         let worked = self.clock.monotonic().saturating_sub(self.since);
-        let rest = rest(worked, self.bytes, self.bytes_per_second);
+        let rest = rest(worked, self.bytes, self.bytes_per_second, self.rest_max);
         if rest >= REST_MIN {
             self.clock.sleep(rest).await;
             (self.since, self.bytes) = (self.clock.monotonic(), 0);
@@ -46,10 +57,15 @@ impl Pace {
     }
 }
 
-fn rest(worked: Duration, bytes: u64, bytes_per_second: Option<NonZeroU64>) -> Duration {
+fn rest(
+    worked: Duration,
+    bytes: u64,
+    bytes_per_second: Option<NonZeroU64>,
+    max: Duration,
+) -> Duration {
     let micros = bytes_per_second.map_or(0, |limit| bytes.saturating_mul(1_000_000) / limit);
     let owed = Duration::from_micros(micros).saturating_sub(worked);
-    worked.min(REST_MAX).max(owed)
+    worked.min(max).max(owed)
 }
 
 #[cfg(test)]
@@ -66,8 +82,11 @@ mod tests {
             (20, 1_000_000, 1_000_000, 980),
             (0, 5_000, 1_000, 5_000),
         ] {
-            let rest = rest(ms(worked), bytes, NonZeroU64::new(limit));
+            let rest = rest(ms(worked), bytes, NonZeroU64::new(limit), REST_MAX);
             assert_eq!(rest, ms(expected), "{worked} ms, {bytes} of {limit}");
         }
+        assert_eq!(rest(ms(20), 1 << 30, None, Duration::ZERO), ms(0));
+        let limit = NonZeroU64::new(1_000);
+        assert_eq!(rest(ms(20), 1_000, limit, Duration::ZERO), ms(980));
     }
 }

@@ -413,6 +413,11 @@ pub trait LogStore: Send + Sync + Debug + 'static {
         None
     }
 
+    /// Like [`LogStore::read_through`], but only through files that these logs largely fill.
+    fn read_dense(&self, _logs: &[(LogId, i64)]) -> Option<mpsc::Receiver<LogBatches>> {
+        None
+    }
+
     /// As [`LogStore::read`] or [`LogStore::read_within`], for who only passes the batches on: of
     /// some it may be told where they lie.
     fn pass_on(&self, id: LogId, wanted: Wanted) -> StoreFuture<'_, Vec<Passed>> {

@@ -1,5 +1,6 @@
 //! A part of an open file, sent to a socket without being read into memory.
 
+use std::borrow::Borrow;
 use std::io;
 use std::os::fd::{BorrowedFd, OwnedFd};
 use std::sync::Arc;
@@ -98,6 +99,30 @@ impl FileRange {
         }
         buffer.truncate(self.len);
         Ok(Bytes::from(buffer))
+    }
+
+    /// Reads all of `ranges` ahead at once, unless the last one is in the page cache.
+    pub fn read_ahead_if_cold(ranges: impl DoubleEndedIterator<Item = impl Borrow<Self>> + Clone) {
+        if ranges
+            .clone()
+            .next_back()
+            .is_some_and(|last| last.borrow().is_cold())
+        {
+            ranges.for_each(|range| range.borrow().read_ahead());
+        }
+    }
+
+    /// Whether its last byte may be missing from the page cache.
+    fn is_cold(&self) -> bool {
+        #[cfg(target_os = "linux")]
+        {
+            let last = self.offset + (self.len as u64).saturating_sub(1);
+            let (mut byte, flags) = ([0], rustix::io::ReadWriteFlags::NOWAIT);
+            let byte = &mut [io::IoSliceMut::new(&mut byte)];
+            rustix::io::preadv2(&self.file.fd, byte, last, flags).is_err()
+        }
+        #[cfg(not(target_os = "linux"))]
+        false
     }
 
     /// Has the system begin to read it into memory, and does not wait for that. May block while

@@ -88,6 +88,10 @@ async fn one_pass_finds_of_each_log_what_reads_of_it_find() {
     let from: Vec<_> = (0..LOGS).map(|number| (log(number), 17)).collect();
     let with_old: Vec<_> = from.iter().copied().chain([(log(LOGS), 0)]).collect();
     assert!(!through(&store, &with_old).await.contains_key(&log(LOGS)));
+    // Two of many logs fill too little of the files, and half of them enough.
+    let few: Vec<_> = (0..LOGS / 2).map(|number| (log(number), 0)).collect();
+    assert!(store.read_dense(&few[..2]).is_none());
+    assert!(store.read_dense(&few).is_some());
     // Nothing is left behind by who does not take it.
     drop(store.read_through(&from));
     store.close().await.unwrap();

@@ -385,10 +385,19 @@ fn partitions_that_share_files_are_compacted_together() {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .build()
         .unwrap();
-    runtime.block_on(together(runtime.handle()));
+    runtime.block_on(together(runtime.handle(), 1 << 20));
 }
 
-async fn together(handle: &tokio::runtime::Handle) {
+/// The shared pass ends after a few keys, and each log is read on from there.
+#[test]
+fn partitions_are_compacted_when_the_shared_pass_runs_out_of_memory() {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .build()
+        .unwrap();
+    runtime.block_on(together(runtime.handle(), 1_200));
+}
+
+async fn together(handle: &tokio::runtime::Handle, budget: usize) {
     let env = Env {
         clock: Arc::new(HistoryClock(AtomicI64::new(1_000_000))),
         runtime: Arc::new(OneThread(handle.clone())),
@@ -446,7 +455,7 @@ async fn together(handle: &tokio::runtime::Handle) {
             segment_bytes: 0,
             ..RetentionRules::default()
         },
-        budget: 1 << 20,
+        budget,
         may_seal: true,
         bytes_per_second: None,
     };
@@ -457,6 +466,9 @@ async fn together(handle: &tokio::runtime::Handle) {
     })
     .await;
     assert_eq!(told, [(0, 19), (1, 19), (2, 19), (3, 19)]);
+    // Only reads of single logs are counted. Four of them would read each file four times.
+    let bytes = counters.read_bytes.load(Ordering::SeqCst);
+    assert_eq!(bytes < 4 * 20 * 300, budget == 1 << 20, "{bytes}");
     let journal = VolumePath::root()
         .join("__store")
         .join("shard-0")

@@ -5,6 +5,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 
 use bytes::{Buf, Bytes};
 use smallvec::SmallVec;
+use store_adapter::volume::FileRange;
 use tokio::io::{AsyncWrite, AsyncWriteExt as _, Interest};
 use tokio::net::TcpStream;
 
@@ -69,6 +70,19 @@ impl Outgoing {
             }
             Err(error) => Err(error),
         }
+    }
+
+    /// Asks the disk for all uncached pieces at once. Sending would wait for each in turn.
+    pub(super) fn read_ahead(&self) {
+        let ranges = self
+            .segments
+            .iter()
+            .skip(self.next)
+            .filter_map(|segment| match segment {
+                Segment::File(range) => Some(range),
+                Segment::Bytes(_) => None,
+            });
+        FileRange::read_ahead_if_cold(ranges);
     }
 
     /// Reads the next pieces that are in files into memory, until they make `bytes`. Blocks.

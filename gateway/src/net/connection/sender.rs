@@ -95,6 +95,7 @@ async fn run(mut jobs: mpsc::Receiver<Job>) {
         if done.is_closed() {
             continue;
         }
+        out.read_ahead();
         let sent = match &half {
             Some(half) => send((**half).as_ref(), &mut out, || jobs.is_empty()),
             None => out.load(TURN).map(|()| 0),

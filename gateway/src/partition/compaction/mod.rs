@@ -1,6 +1,6 @@
 //! Compaction: of every key the newest record stays.
 //!
-//! A pass looks at the log in the background (`scan.rs`), decides what survives (`survivors.rs`),
+//! A pass reads the log (`reading.rs`, `scan.rs`), decides what survives (`survivors.rs`),
 //! and has the store leave out the rest. It changes nothing at or behind the last stable offset,
 //! nor the last batch of the log, by which the newest snapshot proves that it belongs to the log
 //! (`INV-P4`). That snapshot is written before anything goes: what the log told of producers and
@@ -8,6 +8,7 @@
 
 mod due;
 mod plan;
+mod reading;
 #[cfg(test)]
 mod samples;
 mod scan;
@@ -17,7 +18,7 @@ pub use plan::{CompactionRules, Look, Plan, Planner, WHOLE};
 pub use scan::Scan;
 pub use survivors::{Aborted, LastWritten, NewestOffsets, Survivors, last_written};
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 use std::num::NonZeroU64;
 use std::ops::RangeInclusive;
@@ -26,14 +27,12 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use futures_util::future::join_all;
 use store_adapter::ids::LogId;
-use store_adapter::runtime::Pace;
 use store_adapter::store::{Left, Rewrite, Rewritten, Sieve, StoredBatch};
 
-use super::{Partition, RetentionRules, Status, TrimError, caught_up};
+use self::reading::{Reading, read_together};
+use super::{Partition, RetentionRules, TrimError};
 pub use crate::metrics::Compacted;
 
-/// Bytes read at once.
-const READ_BYTES: usize = 1 << 20;
 /// Most partitions that are handed to the store at once.
 const TOGETHER_MAX: usize = 1024;
 /// How long a log is left alone with which a pass came no further, ms: twice as long each time.
@@ -142,51 +141,93 @@ pub async fn compact_together(
 ) {
     let mut partitions = partitions.into_iter();
     loop {
-        let (mut due, mut bytes) = (Vec::new(), 0_usize);
-        for partition in partitions.by_ref() {
-            let Some(pass) = pass_of(partition.id) else {
-                continue;
-            };
-            let budget = pass.budget.saturating_sub(bytes);
-            match partition
-                .judge_records(CompactionPass { budget, ..pass })
-                .await
-            {
-                Ok(None) => tell(&partition, Ok(None)),
-                Err(error) => tell(&partition, Err(error)),
-                Ok(Some(mut judged)) => {
-                    bytes = bytes.saturating_add(judged.bytes);
-                    judged.rewrite.sieve = Arc::new(WhileAllowed {
-                        sieve: judged.rewrite.sieve,
-                        log: partition.id,
-                        rules: pass.rules,
-                        pass_of: Arc::clone(&pass_of),
-                    });
-                    due.push((partition, judged));
-                }
-            }
-            // The next one finds at least half of the memory free.
-            if due.len() >= TOGETHER_MAX || bytes > pass.budget / 2 {
-                break;
-            }
-        }
-        if due.is_empty() {
+        let mut waiting = plan_some(&mut partitions, &pass_of, tell).await;
+        if waiting.is_empty() {
             return;
         }
-        due.retain(|(partition, judged)| {
-            let stands = judged.rewrite.sieve.stands();
-            if !stands {
-                tell(partition, Ok(None));
-            }
-            stands
-        });
-        let rewriting = due.into_iter().map(|(partition, judged)| async move {
-            let done = partition.rewrite_records(judged).await;
-            (partition, done)
-        });
-        for (partition, done) in join_all(rewriting).await {
-            tell(&partition, done.map(Some));
+        read_together(&mut waiting).await;
+        let mut waiting = VecDeque::from(waiting);
+        while !waiting.is_empty() {
+            let due = judge_some(&mut waiting, &pass_of, tell).await;
+            rewrite_all(due, tell).await;
         }
+    }
+}
+
+type Tell<'a> = dyn FnMut(&Partition, Outcome) + Send + 'a;
+
+/// The next partitions that are due, in at most an eighth of the memory.
+async fn plan_some(
+    partitions: &mut impl Iterator<Item = Arc<Partition>>,
+    pass_of: &PassOf,
+    tell: &mut Tell<'_>,
+) -> Vec<(Arc<Partition>, Reading)> {
+    let (mut due, mut bytes) = (Vec::new(), 0_usize);
+    for partition in partitions {
+        let Some(pass) = pass_of(partition.id) else {
+            continue;
+        };
+        match partition.plan_reading(pass).await {
+            Ok(None) => tell(&partition, Ok(None)),
+            Err(error) => tell(&partition, Err(error)),
+            Ok(Some(reading)) => {
+                bytes = bytes.saturating_add(reading.bytes());
+                due.push((partition, reading));
+            }
+        }
+        if due.len() >= TOGETHER_MAX || bytes > pass.budget / 8 {
+            break;
+        }
+    }
+    due
+}
+
+/// Finishes reading the first of `waiting`, until they take half of the memory.
+async fn judge_some(
+    waiting: &mut VecDeque<(Arc<Partition>, Reading)>,
+    pass_of: &PassOf,
+    tell: &mut Tell<'_>,
+) -> Vec<(Arc<Partition>, Judged)> {
+    let mut due = Vec::new();
+    let mut bytes: usize = waiting.iter().map(|(_, reading)| reading.bytes()).sum();
+    while let Some((partition, mut reading)) = waiting.pop_front() {
+        let pass = reading.pass;
+        bytes = bytes.saturating_sub(reading.bytes());
+        reading.scan.budget = pass.budget.saturating_sub(bytes);
+        match partition.judge_records(reading).await {
+            Err(error) => tell(&partition, Err(error)),
+            Ok(mut judged) => {
+                bytes = bytes.saturating_add(judged.bytes);
+                judged.rewrite.sieve = Arc::new(WhileAllowed {
+                    sieve: judged.rewrite.sieve,
+                    log: partition.id,
+                    rules: pass.rules,
+                    pass_of: Arc::clone(pass_of),
+                });
+                due.push((partition, judged));
+            }
+        }
+        if bytes > pass.budget / 2 {
+            break;
+        }
+    }
+    due
+}
+
+async fn rewrite_all(mut due: Vec<(Arc<Partition>, Judged)>, tell: &mut Tell<'_>) {
+    due.retain(|(partition, judged)| {
+        let stands = judged.rewrite.sieve.stands();
+        if !stands {
+            tell(partition, Ok(None));
+        }
+        stands
+    });
+    let rewriting = due.into_iter().map(|(partition, judged)| async move {
+        let done = partition.rewrite_records(judged).await;
+        (partition, done)
+    });
+    for (partition, done) in join_all(rewriting).await {
+        tell(&partition, done.map(Some));
     }
 }
 
@@ -196,14 +237,15 @@ impl Partition {
     /// # Errors
     /// See [`TrimError`]; the next pass tries again.
     pub async fn compact(&self, pass: CompactionPass) -> Result<Option<Compacted>, TrimError> {
-        match self.judge_records(pass).await? {
-            Some(judged) => self.rewrite_records(judged).await.map(Some),
-            None => Ok(None),
-        }
+        let Some(reading) = self.plan_reading(pass).await? else {
+            return Ok(None);
+        };
+        let judged = self.judge_records(reading).await?;
+        self.rewrite_records(judged).await.map(Some)
     }
 
-    /// Finds out what of the log survives, and makes durable what it will tell no more.
-    async fn judge_records(&self, pass: CompactionPass) -> Result<Option<Judged>, TrimError> {
+    /// What is to be read, if it is time for a pass.
+    async fn plan_reading(&self, pass: CompactionPass) -> Result<Option<Reading>, TrimError> {
         if self.deps.env.clock.wall_ms() < self.cleaned.lock().not_before_ms {
             return Ok(None);
         }
@@ -215,7 +257,13 @@ impl Partition {
             }
             return Ok(None);
         };
-        let looked = self.look_for_survivors(&pass, plan.upto).await;
+        Ok(Some(Reading::begin(self, pass, plan)))
+    }
+
+    /// Finds out what of the log survives, and makes durable what it will tell no more.
+    async fn judge_records(&self, reading: Reading) -> Result<Judged, TrimError> {
+        let (pass, plan) = (reading.pass, reading.plan);
+        let looked = reading.finish(self).await;
         if let Err(TrimError::Storage(_)) = looked {
             self.cleaned.lock().stick(self.deps.env.clock.wall_ms());
         }
@@ -235,12 +283,12 @@ impl Partition {
             sieve: Arc::new(survivors),
             bytes_per_second: pass.bytes_per_second,
         };
-        Ok(Some(Judged {
+        Ok(Judged {
             scan,
             rewrite,
             awaited_ms,
             bytes,
-        }))
+        })
     }
 
     async fn rewrite_records(&self, judged: Judged) -> Result<Compacted, TrimError> {
@@ -250,68 +298,6 @@ impl Partition {
         let rewritten = rewritten.inspect_err(stick)?;
         self.remember(&judged, &rewritten);
         Ok(Compacted { rewritten, sealed })
-    }
-
-    /// Reads the log, and says what of it survives, and how much memory that needs.
-    async fn look_for_survivors(
-        &self,
-        pass: &CompactionPass,
-        upto: i64,
-    ) -> Result<(Survivors, Scan, usize), TrimError> {
-        // Nobody appends meanwhile: copied here, and put in order behind it.
-        let (visible, (aborted, producers)) = self.look(|producers| {
-            let aborted = producers.all_aborted().to_vec();
-            (aborted, last_written(producers, upto))
-        });
-        let (aborted, producers) = (Aborted::new(&aborted), producers.into_iter().collect());
-        let (clean_upto, transactional, opaque) = {
-            let cleaned = self.cleaned.lock();
-            let clean_upto = cleaned.upto.max(visible.log_start);
-            let opaque = cleaned
-                .opaque_upto
-                .is_some_and(|end| end > visible.log_start);
-            (clean_upto, cleaned.transactional, opaque)
-        };
-        let now_ms = self.deps.env.clock.wall_ms();
-        let mut scan = Scan::new(aborted.clone(), clean_upto, pass.budget, now_ms);
-        scan.transactional = transactional;
-        // What is clean has to be looked at for the sake of transactions only.
-        let mut next = if transactional {
-            visible.log_start
-        } else {
-            clean_upto
-        };
-        let mut room = true;
-        let mut pace = Pace::new(&self.deps.env.clock, pass.bytes_per_second);
-        while room && next < upto {
-            if self.state.lock().status != Status::Open {
-                return Err(TrimError::NotLeader);
-            }
-            let store = &*self.deps.store;
-            let batches = caught_up::read(store, self.id, next, READ_BYTES, upto).await?;
-            let Some(last) = batches.last() else { break };
-            next = last.last_offset.saturating_add(1);
-            room = batches.iter().all(|batch| scan.take(batch));
-            let read = batches.into_iter().map(|batch| batch.bytes.len() as u64);
-            pace.after(read.sum()).await;
-        }
-        if scan.opaque > 0 {
-            let batches = scan.opaque;
-            tracing::warn!(log = %self.id, batches, "compaction skipped unreadable batches");
-        }
-        let bytes = scan.bytes();
-        let survivors = Survivors {
-            newest: std::mem::take(&mut scan.newest),
-            aborted,
-            needless_markers: std::mem::take(&mut scan.needless_markers),
-            producers,
-            now_ms: self.deps.env.clock.wall_ms(),
-            delete_retention_ms: pass.rules.delete_retention_ms,
-            tombstones_stay: opaque || scan.opaque > 0,
-            awaited_ms: Arc::default(),
-        };
-        let bytes = bytes.saturating_add(survivors.known_bytes());
-        Ok((survivors, scan, bytes))
     }
 
     /// Forgets aborted transactions of which nothing is left.

@@ -34,7 +34,7 @@ pub struct Scan {
     /// Where keys are noted from.
     dirty_from: i64,
     /// Bytes of memory for keys.
-    budget: usize,
+    pub(super) budget: usize,
     /// The time, ms since the Unix epoch.
     now_ms: i64,
     /// Producers of which a batch was seen since their last marker.

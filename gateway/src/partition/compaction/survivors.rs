@@ -11,7 +11,7 @@
 //! - The last batch of a producer stays, if need be without records: its sequence numbers are what
 //!   a broker knows of the producer when it has nothing but the log.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -33,7 +33,8 @@ const KNOWN_BYTES: usize = 48;
 /// The newest offset of every key that was seen.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NewestOffsets {
-    offsets: BTreeMap<Box<[u8]>, i64>,
+    /// Only looked up, so its order cannot show.
+    offsets: HashMap<Box<[u8]>, i64>,
     bytes: usize,
 }
 

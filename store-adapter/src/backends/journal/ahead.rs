@@ -2,34 +2,53 @@
 //!
 //! The system reads ahead of who goes through a file from one byte to the next. Who takes a batch
 //! here and a batch there would wait for the disk once for each, so the disk is asked for all of
-//! them at once: for those of this read, and for those of the next.
+//! them at once: for those of this read, and after its response for those of the next reads.
 
 use std::ops::Range;
 
-use super::extents::Extent;
+use super::extents::{Extent, from_offset};
+use super::files::Files;
 use super::reader::GAP_MAX;
+use super::shard::Log;
 use super::walk::Taken;
-use crate::volume::VolumeFile;
+use crate::volume::{FileRange, VolumeFile};
 
 /// Most bytes of a file that are asked for at once.
 const BYTES_MAX: u64 = 8 << 20;
 /// Most extents that are.
 const EXTENTS_MAX: usize = 256;
+/// How many further reads of the same size are prepared.
+const READS_AHEAD: u64 = 3;
 
-/// Asks for what comes next of `extents`, unless that was done for this read.
+/// Asks for the part of `extents` that this read needs, unless that was done.
 pub(super) fn read_ahead(file: &dyn VolumeFile, extents: &[Extent], taken: &mut Taken) {
-    if taken.next < taken.ahead {
-        return;
+    if taken.next >= taken.ahead {
+        taken.ahead = ask(file, extents, taken.max_bytes as u64);
     }
-    let wanted = (taken.max_bytes as u64).saturating_mul(2);
-    let parts;
-    (parts, taken.ahead) = scattered(extents, wanted);
-    for part in parts {
-        let len = usize::try_from(part.end - part.start).unwrap_or(0);
-        if let Some(range) = file.range(part.start, len) {
-            range.read_ahead();
-        }
-    }
+}
+
+/// Asks for what the reads from `next` on will need of a closed file, while the client is busy.
+pub(super) fn prepare(files: &Files, log: &Log, next: i64, max_bytes: usize) -> Option<()> {
+    let segment = log.index.read().sealed.at_offset(next).next()?;
+    let index = files.index_already(segment.file)?;
+    let opened = files.open_already(segment.file).ok()?;
+    let extents = from_offset(index.logs.get(&log.id)?, next);
+    ask(
+        &*opened.file,
+        extents,
+        READS_AHEAD.saturating_mul(max_bytes as u64),
+    );
+    Some(())
+}
+
+/// Asks for the first `wanted` bytes, unless their end is cached. Returns the offset after them.
+fn ask(file: &dyn VolumeFile, extents: &[Extent], wanted: u64) -> i64 {
+    let (parts, next) = scattered(extents, wanted);
+    let ranges = parts
+        .into_iter()
+        .filter_map(|part| file.range(part.start, usize::try_from(part.end - part.start).ok()?));
+    FileRange::read_ahead_if_cold(ranges);
+    next
 }
 
 /// The parts of the file that hold the first `wanted` bytes of `extents`, none if they lie in one;

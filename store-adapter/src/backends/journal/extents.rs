@@ -12,7 +12,7 @@
 //! found from the end of the file. Footers with the magic `FPFOOTER` are older and have no own
 //! bytes: the span stands for them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -21,6 +21,7 @@ use super::file::FileId;
 use super::frame::{FRAME_HEADER_BYTES, Frame, Kind};
 use super::payload::{get_log, put_log};
 use super::scan::FoundRound;
+use super::segments::Segments;
 use crate::ids::LogId;
 use crate::store::{Piece, Size};
 
@@ -266,7 +267,7 @@ impl Segment {
 #[derive(Debug, Default)]
 pub(crate) struct LogIndex {
     /// Closed files, in order of offset.
-    pub(crate) sealed: VecDeque<Segment>,
+    pub(crate) sealed: Segments,
     /// Extents in the file being written.
     pub(crate) active: Vec<Extent>,
     /// The file being written; `None` while it holds nothing of the log.
@@ -286,9 +287,8 @@ impl LogIndex {
     /// Where the batch that holds `offset`, or the first one behind it, lies. At most `max`
     /// extents are copied.
     pub(crate) fn locate(&self, offset: i64, max: usize) -> Option<Place> {
-        let at = self.sealed.partition_point(|s| s.last < offset);
-        if let Some(segment) = self.sealed.get(at) {
-            return Some(Place::Sealed(*segment));
+        if let Some(segment) = self.sealed.at_offset(offset).next() {
+            return Some(Place::Sealed(segment));
         }
         let extents = from_offset(&self.active, offset);
         let taken = &extents[..extents.len().min(max)];
@@ -298,10 +298,9 @@ impl LogIndex {
 
     /// The first place at or behind `offset` that may hold a timestamp of at least `time`.
     pub(crate) fn locate_time(&self, offset: i64, time: i64) -> Option<Place> {
-        let at = self.sealed.partition_point(|s| s.last < offset);
-        let mut sealed = self.sealed.range(at..);
+        let mut sealed = self.sealed.at_offset(offset);
         if let Some(segment) = sealed.find(|s| s.max_timestamp >= time) {
-            return Some(Place::Sealed(*segment));
+            return Some(Place::Sealed(segment));
         }
         let extents = from_offset(&self.active, offset);
         let found = extents.iter().find(|e| e.max_timestamp >= time)?;
@@ -320,7 +319,7 @@ impl LogIndex {
         let file = self.active_file.take();
         match file.and_then(|file| Segment::of(file, &extents)) {
             Some(segment) => {
-                self.sealed.push_back(segment);
+                self.sealed.push(segment);
                 true
             }
             None => false,
@@ -330,8 +329,7 @@ impl LogIndex {
     /// Forgets what lies wholly below `start`; returns the closed files that the log no longer
     /// needs.
     pub(crate) fn drop_below(&mut self, start: i64) -> Vec<FileId> {
-        let dead = self.sealed.partition_point(|s| s.last < start);
-        let files = self.sealed.drain(..dead).map(|s| s.file).collect();
+        let files = self.sealed.drop_below(start);
         let dead = self.active.partition_point(|e| e.last < start);
         self.active.drain(..dead);
         files
@@ -343,31 +341,28 @@ impl LogIndex {
     }
 
     /// What of it lies in the closed file `id`. The order of offsets is that of the files.
-    pub(crate) fn segment(&self, id: FileId) -> Option<&Segment> {
-        let at = self
-            .sealed
-            .binary_search_by_key(&id, |segment| segment.file);
-        self.sealed.get(at.ok()?)
+    pub(crate) fn segment(&self, id: FileId) -> Option<Segment> {
+        self.sealed.in_file(id)
     }
 
     /// What lay in `files`, which follow one another, lies in the first of them: `now`. Nothing
     /// changes where there is more in them, or nothing.
     pub(crate) fn join(&mut self, files: &[FileId], now: Segment) {
         let at = |segment: &Segment| files.contains(&segment.file);
-        let last = self.sealed.iter().rev().find(|segment| at(segment));
-        if last.is_none_or(|last| last.last != now.last) {
-            return;
-        }
-        let first = self.sealed.iter().position(at).unwrap_or(0);
-        self.sealed.retain(|segment| !at(segment));
-        self.sealed.insert(first, now);
+        self.sealed.edit(|sealed| {
+            let last = sealed.iter().rev().find(|segment| at(segment));
+            if last.is_some_and(|last| last.last == now.last) {
+                let first = sealed.iter().position(at).unwrap_or(0);
+                sealed.retain(|segment| !at(segment));
+                sealed.insert(first, now);
+            }
+        });
     }
 
     /// What it holds from `from` on: a closed file is one part, an extent of the file that is being
     /// written another.
     pub(crate) fn parts(&self, from: i64) -> Vec<Piece> {
-        let at = self.sealed.partition_point(|segment| segment.last < from);
-        let sealed = self.sealed.range(at..).map(|segment| Piece {
+        let sealed = self.sealed.at_offset(from).map(|segment| Piece {
             base: segment.base,
             last: segment.last,
             bytes: segment.bytes,
@@ -387,11 +382,7 @@ impl LogIndex {
     /// What is known of the bytes from `start` on. A closed file in the middle of which that lies
     /// is left out: only its index tells.
     pub(crate) fn size_from(&self, start: i64) -> Size {
-        let cut = self
-            .sealed
-            .iter()
-            .rev()
-            .find(|segment| segment.base < start);
+        let cut = self.sealed.iter().take_while(|it| it.base < start).last();
         let from = cut.map_or(start, |cut| start.max(cut.last.saturating_add(1)));
         let whole = self.sealed.iter().filter(|segment| segment.base >= from);
         let active = from_offset(&self.active, from).iter();
@@ -404,11 +395,12 @@ impl LogIndex {
     /// they were not removed.
     pub(crate) fn forget_joined(&mut self) {
         let mut end = None;
-        self.sealed.retain(|segment| {
+        let is_new = |segment: &Segment| {
             let more = end.is_none_or(|end| segment.last > end);
             end = end.max(Some(segment.last));
             more
-        });
+        };
+        self.sealed.edit(|sealed| sealed.retain(is_new));
     }
 
     /// Whether every offset of `start..end` lies in some extent; if not, the first that does not.
@@ -503,7 +495,7 @@ mod tests {
             active_file: None,
             ..LogIndex::default()
         };
-        index.sealed.push_back(Segment {
+        index.sealed.push(Segment {
             bytes: 1000,
             ..Segment::of(file(), &[extent(64, 10, 0, 9)]).unwrap()
         });
@@ -557,9 +549,10 @@ mod tests {
             ..Segment::of(file(), &[extent(64, 10, base, last)]).unwrap()
         };
         let files = [1, 2, 3].map(|seq| FileId { seq, ..file() });
-        let index = |sealed: &[Segment]| LogIndex {
-            sealed: sealed.iter().copied().collect(),
-            ..LogIndex::default()
+        let index = |sealed: &[Segment]| {
+            let mut index = LogIndex::default();
+            index.sealed.edit(|all| all.extend(sealed));
+            index
         };
         let all = [
             segment(0, 0, 4),
@@ -570,22 +563,31 @@ mod tests {
         let joined = segment(1, 5, 14);
         let mut found = index(&all);
         found.join(&files, joined);
-        assert_eq!(found.sealed, [all[0], joined, all[3]]);
+        assert_eq!(
+            Vec::from_iter(found.sealed.iter()),
+            [all[0], joined, all[3]]
+        );
         // The log had nothing in the first of them, or nothing at all.
         let mut found = index(&all[2..]);
         found.join(&files, segment(1, 10, 14));
-        assert_eq!(found.sealed, [segment(1, 10, 14), all[3]]);
+        assert_eq!(
+            Vec::from_iter(found.sealed.iter()),
+            [segment(1, 10, 14), all[3]]
+        );
         let mut found = index(&all[3..]);
         found.join(&files, joined);
-        assert_eq!(found.sealed, [all[3]]);
+        assert_eq!(Vec::from_iter(found.sealed.iter()), [all[3]]);
         // More of it is there than was joined.
         let mut found = index(&all);
         found.join(&files, segment(1, 5, 13));
-        assert_eq!(found.sealed, all);
+        assert_eq!(Vec::from_iter(found.sealed.iter()), all);
         // The others were not removed before the process ended.
         let mut found = index(&[all[0], joined, all[2], all[3]]);
         found.forget_joined();
-        assert_eq!(found.sealed, [all[0], joined, all[3]]);
+        assert_eq!(
+            Vec::from_iter(found.sealed.iter()),
+            [all[0], joined, all[3]]
+        );
     }
 
     #[test]

@@ -117,7 +117,7 @@ impl Rewriter {
                 continue;
             }
             let start = log.bounds.borrow().start;
-            for segment in &log.index.read().sealed {
+            for segment in log.index.read().sealed.iter() {
                 *needed.entry(segment.file).or_insert(0_u64) += segment.bytes_from(start);
                 if log.damaged.is_some() {
                     pinned.insert(segment.file);

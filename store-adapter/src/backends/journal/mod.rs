@@ -11,7 +11,8 @@
 //! | entry points | `store`, `offline` |
 //! | format | `file`, `frame`, `payload`, `seals`, `newest` |
 //! | writing | `queue`, `writer`, `round`, `roll`, `room`, `shard`, `shard_task`, `table`, `keeper` |
-//! | reading | `reader`, `files`, `opened`, `extents`, `walk`, `ahead`, `through`, `pieces`, `failing` |
+//! | reading | `reader`, `files`, `opened`, `extents`, `segments`, `walk`, `failing` |
+//! | reading in bulk | `ahead`, `through`, `pieces` |
 //! | recovery | `recovery`, `sources`, `base`, `read`, `scan`, `index`, `sled_index` |
 //! | reclaiming space | `garbage`, `rewrite`, `copying`, `join`, `windows`, `left_alone` |
 //! | compaction | `asked`, `sift`, `sifter` |
@@ -47,6 +48,7 @@ mod room;
 mod round;
 mod scan;
 mod seals;
+mod segments;
 mod shard;
 mod shard_task;
 mod sift;

@@ -167,7 +167,7 @@ impl OfflineShard {
         for (id, entry) in table {
             let index = indexes.remove(&id).unwrap_or_default();
             let start = entry.bounds.start;
-            for segment in &index.sealed {
+            for segment in index.sealed.iter() {
                 *needed.entry(segment.file).or_default() += segment.bytes_from(start);
             }
             let found = OfflineLog {
@@ -233,7 +233,7 @@ impl OfflineShard {
             return Vec::new();
         };
         let index = log.index.read();
-        let shown = |s: &Segment| {
+        let shown = |s: Segment| {
             let path = path(s.file).to_string();
             (path, s.base, s.last, s.bytes, s.max_timestamp)
         };

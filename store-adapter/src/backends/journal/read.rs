@@ -50,7 +50,7 @@ impl Read {
         let index = std::mem::take(&mut self.index);
         for (log, extents) in &index.logs {
             if let Some(segment) = Segment::of(self.id, extents) {
-                logs.entry(*log).or_default().sealed.push_back(segment);
+                logs.entry(*log).or_default().sealed.push(segment);
             }
         }
         files.add(self.id, self.closed, Some(index));
@@ -67,9 +67,18 @@ impl Read {
 /// What is said of a log that misses batches from `offset` on: the damaged file that had them, or
 /// between which files they were.
 pub(crate) fn hole(shard: ShardId, reads: &[Read], log: &LogIndex, offset: i64) -> StoreError {
-    let at = log.sealed.partition_point(|segment| segment.base <= offset);
-    let file = |at: usize| log.sealed.get(at).map(|segment| segment.file);
-    let (before, behind) = (at.checked_sub(1).and_then(file), file(at));
+    let is_before = |segment: &Segment| segment.base <= offset;
+    let before = log
+        .sealed
+        .iter()
+        .take_while(is_before)
+        .last()
+        .map(|it| it.file);
+    let behind = log
+        .sealed
+        .iter()
+        .find(|it| !is_before(it))
+        .map(|it| it.file);
     let is_around = |id: FileId| Some(id) >= before && behind.is_none_or(|behind| id <= behind);
     let why = format!("batches are missing starting at offset {offset}");
     let (path, why) =

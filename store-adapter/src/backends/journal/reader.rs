@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use tokio::sync::{mpsc, oneshot};
 
-use super::ahead::read_ahead;
+use super::ahead::{prepare, read_ahead};
 use super::extents::{Extent, FileIndex, Place, SPAN_MAX, from_offset};
 use super::failing::read_error;
 use super::file::FileId;
@@ -65,7 +65,12 @@ pub(crate) async fn run(files: Arc<Files>, mut jobs: mpsc::Receiver<Job>) {
         match job {
             Job::Read(log, range, reply) => {
                 if !reply.is_closed() {
-                    answer(reply, read(&files, &log, range).await);
+                    let read = read(&files, &log, range).await;
+                    let last = read.iter().flatten().next_back().map(Passed::last_offset);
+                    answer(reply, read);
+                    if let Some(last) = last {
+                        prepare(&files, &log, last.saturating_add(1), range.max_bytes);
+                    }
                 }
             }
             Job::Find(log, from, time, reply) => {
@@ -455,7 +460,7 @@ async fn find_in(
 /// The first offset of the first whole batch of a closed log that begins behind `offset`.
 pub(crate) async fn behind(files: &Files, log: &Log, offset: i64) -> Option<i64> {
     let segments = log.index.read().sealed.clone();
-    for segment in segments.iter().filter(|segment| segment.last > offset) {
+    for segment in segments.at_offset(offset.saturating_add(1)) {
         let Ok((_, index)) = index_of(files, segment.file).await else {
             continue;
         };

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::extents::LogIndex;
+use super::extents::{LogIndex, Segment};
 use super::file::{FILE_HEADER_LEN, FileHeader, FileHeaderError, FileId};
 use super::files::{Files, journal_dir, path, shard_dir};
 use super::index::{self, Anchor, Hint};
@@ -383,19 +383,20 @@ pub(crate) fn index_logs(
         let Some(entry) = table.get(log) else {
             return false;
         };
-        index.sealed.retain(|segment| {
+        let is_live = |segment: &Segment| {
             let born = ends
                 .get(&segment.file)
                 .is_some_and(|end| *end > entry.birth);
             born && segment.last >= entry.bounds.start
-        });
+        };
+        index.sealed.edit(|sealed| sealed.retain(is_live));
         index.forget_joined();
         true
     });
     let mut refs: BTreeMap<FileId, usize> = BTreeMap::new();
     for (log, entry) in table.iter_mut() {
         let index = indexes.entry(*log).or_default();
-        for segment in &index.sealed {
+        for segment in index.sealed.iter() {
             *refs.entry(segment.file).or_default() += 1;
         }
         let bounds = entry.bounds;

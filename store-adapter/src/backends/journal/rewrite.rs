@@ -7,7 +7,7 @@
 //! nothing. In the background, one file at a time, for half of the time at most.
 //!
 //! Compaction goes the same way: the batches of some logs pass a sieve while their file is written
-//! anew (`sift.rs`).
+//! anew (`sift.rs`), but without those rests.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -307,15 +307,12 @@ impl Rewriter {
     }
 
     /// What the logs know of a file that was written anew: its real bytes, which were an estimate.
-    fn summarise(&self, id: FileId, logs: &[(LogId, Segment)]) {
+    fn summarise(&self, logs: &[(LogId, Segment)]) {
         for &(log, now) in logs {
             let Some(log) = self.registry.get(log) else {
                 continue;
             };
-            let mut index = log.index.write();
-            if let Some(segment) = index.sealed.iter_mut().find(|segment| segment.file == id) {
-                *segment = now;
-            }
+            log.index.write().sealed.update(now);
         }
     }
 
@@ -439,7 +436,7 @@ impl Rewriter {
                 let logs: Vec<_> = logs.collect();
                 // The writer does it where others go, which count their logs.
                 if others.is_empty() {
-                    self.summarise(id, &logs);
+                    self.summarise(&logs);
                 }
                 let doomed = self.files.swapped(id, closed, index);
                 let counters = &self.config.counters;

@@ -70,7 +70,7 @@ impl Rewriter {
         let mut outcome = Ok(());
         let mut again = false;
         let limits = logs.values().filter_map(|one| one.rewrite.bytes_per_second);
-        let mut pace = Pace::new(&self.env.clock, limits.min());
+        let mut pace = Pace::of_bytes(&self.env.clock, limits.min());
         for id in files {
             if outcome.is_ok() && self.garbage.more.notified().now_or_never().is_some() {
                 match self.give_back(left_alone).await {

@@ -17,6 +17,7 @@ use super::reader::{self, Range};
 use super::shard::{Log, Registry, Shard};
 use super::shard_task::run_shard;
 use super::through;
+use super::through::Demand;
 use super::writer::Parts;
 use super::{JournalConfig, keeper};
 use crate::backends::shards::{Shards, Task, ask, submit};
@@ -184,6 +185,20 @@ impl JournalStore {
         let ended = || StoreError::Offline("the shard is closed".to_owned());
         outcome.await.map_err(|_| ended())?
     }
+
+    fn through(
+        &self,
+        logs: &[(LogId, i64)],
+        is_worth: fn(&Demand) -> bool,
+    ) -> Option<mpsc::Receiver<LogBatches>> {
+        let known = |(id, from): &(LogId, i64)| Some((self.registry.get(*id)?, *from));
+        through::start(
+            &self.env,
+            &self.files,
+            logs.iter().filter_map(known),
+            is_worth,
+        )
+    }
 }
 
 impl LogStore for JournalStore {
@@ -276,8 +291,11 @@ impl LogStore for JournalStore {
     }
 
     fn read_through(&self, logs: &[(LogId, i64)]) -> Option<mpsc::Receiver<LogBatches>> {
-        let known = |(id, from): &(LogId, i64)| Some((self.registry.get(*id)?, *from));
-        through::start(&self.env, &self.files, logs.iter().filter_map(known))
+        self.through(logs, Demand::is_of_many)
+    }
+
+    fn read_dense(&self, logs: &[(LogId, i64)]) -> Option<mpsc::Receiver<LogBatches>> {
+        self.through(logs, Demand::is_dense)
     }
 
     fn pass_on(&self, id: LogId, wanted: Wanted) -> StoreFuture<'_, Vec<Passed>> {
@@ -334,7 +352,7 @@ impl LogStore for JournalStore {
         log.check().ok()?;
         let start = log.bounds.borrow().start;
         let index = log.index.read();
-        let last = index.sealed.back().map(|segment| segment.last);
+        let last = index.sealed.last().map(|segment| segment.last);
         Some(last.map_or(start, |last| last.saturating_add(1)))
     }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc;
 
+use super::extents::{Extent, from_offset};
 use super::file::FileId;
 use super::files::Files;
 use super::frame::Kind;
@@ -23,6 +24,30 @@ use crate::volume::VolumeError;
 const AHEAD: usize = 4;
 /// Logs that want something of a file for which it is read whole.
 const LOGS_MIN: usize = 16;
+/// The most bytes that [`Demand::is_dense`] lets be read for each wanted byte.
+const READ_PER_WANTED_MAX: u64 = 4;
+
+/// What all logs together want of one file.
+#[derive(Debug, Default)]
+pub(crate) struct Demand {
+    logs: usize,
+    bytes: u64,
+    /// The file's length. For the active file, the end of what is wanted.
+    len: u64,
+}
+
+impl Demand {
+    pub(crate) fn is_of_many(&self) -> bool {
+        self.logs >= LOGS_MIN
+    }
+
+    pub(crate) fn is_dense(&self) -> bool {
+        self.logs > 1 && self.bytes.saturating_mul(READ_PER_WANTED_MAX) >= self.len
+    }
+}
+
+/// A file, the bytes that one log has in it, and where they end if it is the active file.
+type Part = (FileId, u64, u64);
 
 /// What is wanted of one log.
 #[derive(Debug)]
@@ -41,21 +66,31 @@ struct Plan {
 }
 
 impl Plan {
-    /// What of `logs` is durable by now, from an offset on, up to the first file of which hardly
-    /// anything else is wanted.
-    fn new(logs: impl Iterator<Item = (Arc<Log>, i64)>) -> Self {
+    /// What of `logs` is durable by now, from an offset on, up to the first file that is not worth
+    /// reading whole.
+    fn new(
+        files: &Files,
+        logs: impl Iterator<Item = (Arc<Log>, i64)>,
+        is_worth: fn(&Demand) -> bool,
+    ) -> Self {
         let logs: Vec<_> = logs.map(|(log, next)| wanted(&log, next)).collect();
-        let mut wanting: BTreeMap<FileId, usize> = BTreeMap::new();
-        for file in logs.iter().flat_map(|(_, _, files)| files) {
-            *wanting.entry(*file).or_default() += 1;
+        let mut wanting: BTreeMap<FileId, Demand> = BTreeMap::new();
+        for (file, bytes, end) in logs.iter().flat_map(|(_, _, parts)| parts) {
+            let demand = wanting.entry(*file).or_default();
+            demand.logs += 1;
+            demand.bytes = demand.bytes.saturating_add(*bytes);
+            demand.len = demand.len.max(*end);
         }
-        wanting.retain(|_, logs| *logs >= LOGS_MIN);
+        wanting.retain(|file, demand| {
+            demand.len = demand.len.max(files.closed_len(*file));
+            is_worth(demand)
+        });
         let mut plan = Self {
             logs: BTreeMap::new(),
             files: BTreeSet::new(),
         };
         for (log, wanted, files) in logs {
-            let files = files.into_iter();
+            let files = files.into_iter().map(|(file, ..)| file);
             let files: Vec<_> = files
                 .take_while(|file| wanting.contains_key(file))
                 .collect();
@@ -81,12 +116,16 @@ impl Plan {
 }
 
 /// What is wanted of a log, and the files that have it.
-fn wanted(log: &Log, next: i64) -> (LogId, Wanted, Vec<FileId>) {
+fn wanted(log: &Log, next: i64) -> (LogId, Wanted, Vec<Part>) {
     let upto = log.bounds.borrow().end;
     let index = log.index.read();
-    let first = index.sealed.partition_point(|segment| segment.last < next);
-    let sealed = index.sealed.range(first..).map(|segment| segment.file);
-    let files = sealed.chain(index.active_file).collect();
+    let sealed = index.sealed.at_offset(next);
+    let sealed = sealed.map(|segment| (segment.file, segment.bytes_from(next), 0));
+    let extents = from_offset(&index.active, next);
+    let bytes = extents.iter().map(|extent| u64::from(extent.bytes)).sum();
+    let end = extents.last().map_or(0, Extent::end);
+    let active = index.active_file.map(|file| (file, bytes, end));
+    let files = sealed.chain(active).collect();
     (log.id, Wanted { next, upto }, files)
 }
 
@@ -110,8 +149,10 @@ pub(crate) fn start(
     env: &Env,
     files: &Arc<Files>,
     logs: impl Iterator<Item = (Arc<Log>, i64)>,
+    is_worth: fn(&Demand) -> bool,
 ) -> Option<mpsc::Receiver<LogBatches>> {
-    let plan = Plan::new(logs.filter(|(log, from)| bounds_for(log, *from).is_ok()));
+    let logs = logs.filter(|(log, from)| bounds_for(log, *from).is_ok());
+    let plan = Plan::new(files, logs, is_worth);
     if plan.files.is_empty() {
         return None;
     }

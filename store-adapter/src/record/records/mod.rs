@@ -283,13 +283,21 @@ fn places<'a>(
 }
 
 /// A zigzag varint of 64 bits, which those of 32 are too.
-fn put_varlong(value: i64, out: &mut BytesMut) {
+pub(crate) fn put_varlong(value: i64, out: &mut impl BufMut) {
     let mut zigzag = (value << 1).cast_unsigned() ^ (value >> 63).cast_unsigned();
     while zigzag >= 0x80 {
         out.put_u8(zigzag.to_le_bytes()[0] | 0x80);
         zigzag >>= 7;
     }
     out.put_u8(zigzag.to_le_bytes()[0]);
+}
+
+/// Takes a zigzag varint from the start of `bytes`.
+pub(crate) fn get_varlong(bytes: &mut &[u8]) -> Option<i64> {
+    let mut input = Input(bytes);
+    let value = input.varlong().ok()?;
+    *bytes = input.0;
+    Some(value)
 }
 
 /// What is left of the bytes.

@@ -175,7 +175,7 @@ fn dependencies(manifest: &toml::Table) -> Vec<(String, String)> {
 
 #[test]
 fn things_appear_only_where_they_may() {
-    let rules: [(&str, &[&str], &[&str]); 7] = [
+    let rules: [(&str, &[&str], &[&str]); 8] = [
         ("the wire crate", &["kafka_protocol"], &["gateway/"]),
         (
             "files",
@@ -231,7 +231,15 @@ fn things_appear_only_where_they_may() {
         (
             "hash order",
             &["HashMap", "HashSet"],
-            &["gateway/src/net/server.rs"],
+            &[
+                "gateway/src/net/server.rs",
+                "gateway/src/partition/compaction/survivors.rs",
+            ],
+        ),
+        (
+            "unsafe code",
+            &["unsafe_code"],
+            &["store-adapter/src/volume/posix/reuse.rs"],
         ),
     ];
     let mut wrong = Vec::new();

@@ -1,0 +1,139 @@
+//! Reads the logs of a pass: first together, where their batches lie mixed, and then one by one.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use store_adapter::runtime::Pace;
+
+use super::{Aborted, CompactionPass, Plan, Scan, Survivors, last_written};
+use crate::partition::{Partition, Status, TrimError, caught_up};
+
+/// Bytes read at once.
+const READ_BYTES: usize = 1 << 20;
+
+/// A log that is due, as far as it has been read.
+#[derive(Debug)]
+pub(super) struct Reading {
+    pub(super) pass: CompactionPass,
+    pub(super) plan: Plan,
+    pub(super) scan: Scan,
+    /// Without what the scan finds.
+    survivors: Survivors,
+    /// The offset to read next.
+    next: i64,
+}
+
+impl Reading {
+    pub(super) fn begin(partition: &Partition, pass: CompactionPass, plan: Plan) -> Self {
+        // Appends wait meanwhile, so these are only copied here, and sorted afterwards.
+        let (visible, (aborted, producers)) = partition.look(|producers| {
+            let aborted = producers.all_aborted().to_vec();
+            (aborted, last_written(producers, plan.upto))
+        });
+        let (aborted, producers) = (Aborted::new(&aborted), producers.into_iter().collect());
+        let now_ms = partition.deps.env.clock.wall_ms();
+        let cleaned = partition.cleaned.lock();
+        let clean_upto = cleaned.upto.max(visible.log_start);
+        let mut scan = Scan::new(aborted.clone(), clean_upto, pass.budget, now_ms);
+        scan.transactional = cleaned.transactional;
+        Self {
+            pass,
+            plan,
+            scan,
+            survivors: Survivors {
+                aborted,
+                producers,
+                delete_retention_ms: pass.rules.delete_retention_ms,
+                tombstones_stay: cleaned.opaque_upto > Some(visible.log_start),
+                ..Survivors::default()
+            },
+            // The clean part is read only for the sake of transactions.
+            next: if cleaned.transactional {
+                visible.log_start
+            } else {
+                clean_upto
+            },
+        }
+    }
+
+    /// The memory that it takes.
+    pub(super) fn bytes(&self) -> usize {
+        self.scan
+            .bytes()
+            .saturating_add(self.survivors.known_bytes())
+    }
+
+    /// Reads the rest. Returns what survives, the scan, and the memory that they take.
+    pub(super) async fn finish(
+        mut self,
+        partition: &Partition,
+    ) -> Result<(Survivors, Scan, usize), TrimError> {
+        let (deps, log, upto) = (&partition.deps, partition.id, self.plan.upto);
+        let mut pace = Pace::of_bytes(&deps.env.clock, self.pass.bytes_per_second);
+        let mut room = true;
+        while room && self.next < upto {
+            if partition.state.lock().status != Status::Open {
+                return Err(TrimError::NotLeader);
+            }
+            let batches = caught_up::read(&*deps.store, log, self.next, READ_BYTES, upto).await?;
+            let Some(last) = batches.last() else { break };
+            self.next = last.last_offset.saturating_add(1);
+            room = batches.iter().all(|batch| self.scan.take(batch));
+            let read = batches.into_iter().map(|batch| batch.bytes.len() as u64);
+            pace.after(read.sum()).await;
+        }
+        let (bytes, mut scan) = (self.bytes(), self.scan);
+        if scan.opaque > 0 {
+            let batches = scan.opaque;
+            tracing::warn!(%log, batches, "compaction skipped unreadable batches");
+        }
+        let survivors = Survivors {
+            newest: std::mem::take(&mut scan.newest),
+            needless_markers: std::mem::take(&mut scan.needless_markers),
+            now_ms: deps.env.clock.wall_ms(),
+            tombstones_stay: self.survivors.tombstones_stay || scan.opaque > 0,
+            ..self.survivors
+        };
+        Ok((survivors, scan, bytes))
+    }
+}
+
+/// Reads the start of these logs in one pass, in a quarter of the memory. One by one, the files of
+/// fifty logs with small batches would be read fifty times.
+pub(super) async fn read_together(all: &mut [(Arc<Partition>, Reading)]) {
+    let Some((first, reading)) = all.first() else {
+        return;
+    };
+    let from: Vec<_> = all.iter().map(|(one, it)| (one.id, it.next)).collect();
+    let Some(mut rounds) = first.deps.store.read_dense(&from) else {
+        return;
+    };
+    let mut pace = Pace::of_bytes(&first.deps.env.clock, reading.pass.bytes_per_second);
+    let mut room = reading.pass.budget / 4;
+    let mut unread: BTreeMap<_, _> = all.iter_mut().map(|(one, it)| (one.id, it)).collect();
+    unread.retain(|_, reading| reading.next < reading.plan.upto);
+    while !unread.is_empty()
+        && let Some(round) = rounds.recv().await
+    {
+        let mut read = 0;
+        for (log, batch) in round {
+            read += batch.bytes.len() as u64;
+            let Some(reading) = unread.get_mut(&log) else {
+                continue;
+            };
+            if batch.base_offset < reading.plan.upto {
+                let before = reading.scan.bytes();
+                reading.scan.take(&batch);
+                reading.next = reading.scan.end();
+                room = room.saturating_sub(reading.scan.bytes() - before);
+            }
+            if room == 0 {
+                return;
+            }
+            if batch.last_offset.saturating_add(1) >= reading.plan.upto {
+                unread.remove(&log);
+            }
+        }
+        pace.after(read).await;
+    }
+}
