@@ -24,15 +24,14 @@ import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 /**
- * Transactions as fast as they go, or at a rate, for the benchmark. Argument: BOOTSTRAP. Standard
- * input has one case a line; see ../README.md. Any exception ends the process.
+ * Transactions as fast as they go, or at a rate, for the benchmark. Standard input has one case
+ * a line; see ../README.md. Any exception ends the process.
  */
 public final class Transactions {
     private static final long WATCH_PATIENCE_NANOS = 30_000_000_000L;
     /** Moments of commits that are remembered for each producer. */
     private static final int RING = 1 << 14;
 
-    private final String bootstrap;
     private final Map<String, String> settings;
     private final CountDownLatch watching;
     private final CountDownLatch ready;
@@ -42,8 +41,7 @@ public final class Transactions {
     /** Records that the watcher has to see in the end; negative while that is not known. */
     private volatile long expected = -1;
 
-    private Transactions(String bootstrap, String line) {
-        this.bootstrap = bootstrap;
+    private Transactions(String line) {
         settings = new HashMap<>();
         for (String word : line.trim().split(" +")) {
             int equals = word.indexOf('=');
@@ -62,7 +60,7 @@ public final class Transactions {
         });
         var lines = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
         for (String line = lines.readLine(); line != null; line = lines.readLine()) {
-            new Transactions(args[0], line).run(lines);
+            new Transactions(line).run(lines);
         }
     }
 
@@ -112,7 +110,7 @@ public final class Transactions {
 
     private Properties properties() {
         Properties properties = new Properties();
-        properties.put("bootstrap.servers", bootstrap);
+        properties.put("bootstrap.servers", settings.get("bootstrap"));
         return properties;
     }
 
@@ -130,7 +128,6 @@ public final class Transactions {
         private final KafkaProducer<byte[], byte[]> producer;
         private final byte[] value;
         private final Micros latency = new Micros();
-        private final boolean transactional = number("transactional") == 1;
         private volatile Exception failure;
         private long all;
         private long counted;
@@ -138,9 +135,7 @@ public final class Transactions {
         Worker(int index) {
             this.index = index;
             Properties properties = properties();
-            if (transactional) {
-                properties.put("transactional.id", settings.get("name") + "-" + index);
-            }
+            properties.put("transactional.id", settings.get("name") + "-" + index);
             var bytes = new ByteArraySerializer();
             producer = new KafkaProducer<>(properties, bytes, bytes);
             value = new byte[number("bytes")];
@@ -151,9 +146,7 @@ public final class Transactions {
         @Override
         public void run() {
             try (producer) {
-                if (transactional) {
-                    producer.initTransactions();
-                }
+                producer.initTransactions();
                 transaction(0);
                 ready.countDown();
                 go.await();
@@ -191,9 +184,7 @@ public final class Transactions {
         }
 
         private void transaction(int number) {
-            if (transactional) {
-                producer.beginTransaction();
-            }
+            producer.beginTransaction();
             ByteBuffer.wrap(value).putInt(index).putInt(number);
             String topic = settings.get("topic");
             int touched = number("touched");
@@ -206,11 +197,7 @@ public final class Transactions {
                     }
                 });
             }
-            if (!transactional) {
-                producer.flush();
-            } else {
-                commit(number);
-            }
+            commit(number);
             if (failure != null) {
                 throw new IllegalStateException(failure);
             }

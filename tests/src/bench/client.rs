@@ -1,4 +1,4 @@
-//! What the rows ask of a broker besides load: topics made, counted and removed.
+//! What the loads need of a broker: topics created, counted and deleted.
 
 use std::io::Write as _;
 use std::process::Stdio;

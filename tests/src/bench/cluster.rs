@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow};
 
-use super::driver::{Driver, Library, Outcome, Place, Shape};
-use super::rows::MIB_BYTES;
+use super::MIB_BYTES;
+use super::driver::{Driver, Outcome, Place, Shape};
 use super::table::Table;
 use super::warm_up::warm_up;
 use super::{Args, hint_filter, transactions};
@@ -36,7 +36,7 @@ pub(super) struct Load {
 impl Load {
     pub(super) fn start(address: String, dir: &Path) -> Result<Self> {
         let load = Self {
-            java: Driver::start(Library::Java, &address, dir)?,
+            java: Driver::start(dir)?,
             runtime: tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build()?,
@@ -97,7 +97,7 @@ impl Load {
             }
             .to_owned(),
             time: Duration::from_secs(seconds),
-            ..transactions::place(self.cases, false)
+            ..transactions::place(&self.address, self.cases)
         };
         self.java.prepare(&shape, &place)?;
         std::thread::scope(|scope| {

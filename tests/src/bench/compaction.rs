@@ -1,11 +1,5 @@
-//! Row 17: how fast a topic is compacted of which a tenth stays.
+//! How fast a topic is compacted in which each key appears ten times.
 
-#![allow(
-    clippy::cast_precision_loss,
-    reason = "rates are reported to few digits"
-)]
-
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -14,77 +8,52 @@ use kafka_protocol::messages::produce_request::PartitionProduceData;
 use store_adapter::runtime::Env;
 use tokio::runtime::Builder;
 
-use super::results::{CPU_PER_GB, Case, MB_PER_SECOND, Results};
-use super::subject::{Running, Subject};
-use super::{Args, progress};
+use super::loads::Sample;
+use super::subject::Running;
 use crate::raw::batch::{BatchSpec, Record};
 use crate::raw::{RawClient, ops};
 use crate::wallclock::now;
 
-/// Partitions that are written side by side, and records of a batch.
-const SHAPES: [(i32, i64); 2] = [(1, 256), (50, 2)];
 const VALUE: [u8; 240] = [7; 240];
 /// How often each key is written.
 const TIMES: i64 = 10;
 const PATIENCE: Duration = Duration::from_mins(20);
 
-/// Measures each shape, behind a small topic that warms the broker up.
-pub(super) fn measure(
-    args: &Args,
-    subject: Subject,
-    dir: &Path,
-    results: &mut Results,
-) -> Result<()> {
-    let records: i64 = if args.quick { 64_000 } else { 2_048_000 };
-    let mut broker = Running::with(subject, dir, &[("log.cleaner.backoff.ms", "20")])?;
+/// Fills a topic, has it compacted, and deletes it.
+pub(super) fn run(
+    broker: &mut Running,
+    topic: &str,
+    shape: (i32, i64),
+    records: i64,
+) -> Result<Sample> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(compact(&mut broker, (2, 16), records / 10))?;
-    for (partitions, per_batch) in SHAPES {
-        let what = format!("compaction, {partitions} partitions, {per_batch} records a batch");
-        progress(&what);
-        let (rate, cpu) =
-            runtime.block_on(compact(&mut broker, (partitions, per_batch), records))?;
-        let of_cpu = format!("broker CPU, {what}");
-        for (what, unit, value) in [(what, MB_PER_SECOND, rate), (of_cpu, CPU_PER_GB, cpu)] {
-            results.add(
-                subject,
-                Case {
-                    row: 17,
-                    what,
-                    unit,
-                },
-                value,
-            );
-        }
-    }
-    Ok(())
+    runtime.block_on(compact(broker, topic, shape, records))
 }
 
-/// Fills a topic and then has it compacted: MB of batches a second, and processor seconds per GB.
 async fn compact(
     broker: &mut Running,
+    topic: &str,
     (partitions, per_batch): (i32, i64),
     records: i64,
-) -> Result<(f64, f64)> {
-    let topic = format!("compacted-{partitions}");
+) -> Result<Sample> {
     let client = &mut RawClient::connect(broker.address()).await?;
-    ops::create_topic(client, &topic, partitions, &[("segment.ms", "60000")]).await?;
+    ops::create_topic(client, topic, partitions, &[("segment.ms", "60000")]).await?;
     let end = records / i64::from(partitions);
     let (keys, now_ms) = (end / TIMES, Env::real().clock.wall_ms());
     let mut bytes = 0;
     for number in 0..end / per_batch {
         let offsets = number * per_batch..(number + 1) * per_batch;
         let batch = batch(offsets.map(|offset| offset % keys), now_ms - 600_000);
-        bytes += to_all(client, &topic, partitions, &batch).await?;
+        bytes += to_all(client, topic, partitions, &batch).await?;
     }
     // So much later that it closes the segments.
-    to_all(client, &topic, partitions, &batch(keys..=keys, now_ms)).await?;
-    let (cpu, begin) = (broker.process().cpu_seconds()?, now());
-    ops::set_config(client, &topic, "cleanup.policy", "compact").await?;
+    to_all(client, topic, partitions, &batch(keys..=keys, now_ms)).await?;
+    let (before, begin) = (broker.spent()?, now());
+    ops::set_config(client, topic, "cleanup.policy", "compact").await?;
     let mut pace = tokio::time::interval(Duration::from_millis(50));
     loop {
         pace.tick().await;
-        let firsts = ops::list_offsets(client, &topic, partitions, 1).await?;
+        let firsts = ops::list_offsets(client, topic, partitions, 1).await?;
         if firsts.iter().all(|first| *first == end - keys) {
             break;
         }
@@ -93,9 +62,13 @@ async fn compact(
         ensure!(now() - begin < PATIENCE, "{topic} is not compacted");
     }
     let rate = bytes as f64 / 1e6 / (now() - begin).as_secs_f64();
-    let cpu = (broker.process().cpu_seconds()? - cpu) / (bytes as f64 / 1e9);
-    ops::delete_topic(client, &topic).await?;
-    Ok((rate, cpu))
+    let cost = broker.spent()?.per(&before, bytes as f64 / 1e6);
+    ops::delete_topic(client, topic).await?;
+    Ok(Sample {
+        rate,
+        p99_ms: None,
+        cost,
+    })
 }
 
 fn batch(keys: impl Iterator<Item = i64>, timestamp_ms: i64) -> Bytes {

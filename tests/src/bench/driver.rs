@@ -1,4 +1,4 @@
-//! Real transactional clients in processes of their own, in the words of `tests/clients/README.md`.
+//! The Java client in a process of its own. `tests/clients/README.md` describes its input.
 
 #![allow(
     clippy::cast_precision_loss,
@@ -13,41 +13,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use super::{progress, rdkafka};
+use super::progress;
 use crate::flights::child::tail;
 use crate::oracle::{KAFKA_VERSION, class_path};
 use crate::process::{Process, cache_dir, read_line, repository};
 
 /// Longest time that a client may take for its producers to be ready, and beyond a case's own.
 const PATIENCE: Duration = Duration::from_mins(2);
-
-/// Whose producers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Library {
-    /// Apache Kafka's own, which speaks the second dialect where the broker does.
-    Java,
-    /// librdkafka, which speaks the first.
-    Librdkafka,
-}
-
-impl Library {
-    /// The name in the table.
-    pub(super) fn label(self) -> &'static str {
-        match self {
-            Self::Java => "Java",
-            Self::Librdkafka => "librdkafka",
-        }
-    }
-
-    fn command(self, address: &str) -> Result<Command> {
-        let mut command = match self {
-            Self::Java => java("Transactions")?,
-            Self::Librdkafka => Command::new(c_program()?),
-        };
-        command.arg(address);
-        Ok(command)
-    }
-}
 
 /// What the producers of a case do.
 #[derive(Debug, Clone, Copy)]
@@ -61,8 +33,6 @@ pub(super) struct Shape {
     pub(super) partitions: u32,
     /// Whether a transaction commits an offset.
     pub(super) offsets: bool,
-    /// Whether there are transactions at all, or only as many records and a flush.
-    pub(super) transactional: bool,
     /// Whether a consumer of committed records measures when they become visible.
     pub(super) watch: bool,
     /// Transactions per second of all producers; 0 is as many as go.
@@ -78,7 +48,6 @@ impl Shape {
             touched: 1,
             partitions: 16,
             offsets: false,
-            transactional: true,
             watch: false,
             rate: 0,
         }
@@ -88,6 +57,7 @@ impl Shape {
 /// Where a case works, and for how long.
 #[derive(Debug, Clone)]
 pub(super) struct Place {
+    pub(super) bootstrap: String,
     /// Prefix of transactional ids and groups.
     pub(super) name: String,
     pub(super) topic: String,
@@ -124,14 +94,14 @@ pub(super) struct Driver {
 
 impl Driver {
     /// Starts it; what it complains about is kept in `dir`.
-    pub(super) fn start(library: Library, address: &str, dir: &Path) -> Result<Self> {
-        let log = dir.join(format!("{}.log", library.label()));
-        let mut command = library.command(address)?;
+    pub(super) fn start(dir: &Path) -> Result<Self> {
+        let log = dir.join("java.log");
+        let mut command = java("Transactions")?;
         command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(File::create(&log)?);
-        let mut process = Process::new(command.spawn().context(library.label())?);
+        let mut process = Process::new(command.spawn().context("java")?);
         let stdin = process.child().stdin.take().context("standard input")?;
         let stdout = process.child().stdout.take().context("standard output")?;
         Ok(Self {
@@ -178,14 +148,14 @@ fn case_line(shape: &Shape, place: &Place) -> String {
     } = shape;
     let flag = u8::from;
     format!(
-        "name={} topic={} input={} partitions={partitions} producers={producers} records={records} \
-         touched={touched} bytes=100 offsets={} transactional={} watch={} rate={rate} \
+        "bootstrap={} name={} topic={} input={} partitions={partitions} producers={producers} \
+         records={records} touched={touched} bytes=100 offsets={} watch={} rate={rate} \
          warmup_ms={} ms={}",
+        place.bootstrap,
         place.name,
         place.topic,
         place.input,
         flag(shape.offsets),
-        flag(shape.transactional),
         flag(shape.watch),
         place.warmup.as_millis(),
         place.time.as_millis(),
@@ -235,32 +205,6 @@ pub(super) fn java(class: &str) -> Result<Command> {
     command.arg(format!("{}:{jars}", classes.display()));
     command.arg(class);
     Ok(command)
-}
-
-/// The C program, with the librdkafka that row 1 is measured with.
-fn c_program() -> Result<PathBuf> {
-    let library = rdkafka::library()?;
-    let source = repository().join("tests/clients/c/transactions.c");
-    let name = format!("bench-c-{}", rdkafka::CRATE_VERSION);
-    let dir = built(&name, &source, |dir| {
-        let mut command = Command::new("cc");
-        command.args([
-            "-std=gnu11",
-            "-O2",
-            "-Wall",
-            "-Wextra",
-            "-Werror",
-            "-isystem",
-        ]);
-        command
-            .arg(&library)
-            .arg("-o")
-            .arg(dir.join("transactions"));
-        command.arg(&source).arg(library.join("librdkafka.a"));
-        command.args(["-lm", "-lz", "-ldl", "-lpthread", "-lrt"]);
-        Ok(command)
-    })?;
-    Ok(dir.join("transactions"))
 }
 
 /// A folder of the cache in which `compile` has put what it makes of `source` as it is now.

@@ -13,7 +13,7 @@ use futures_util::future::try_join_all;
 use tokio::runtime::Runtime;
 
 use super::Args;
-use super::rows::MIB_BYTES;
+use super::MIB_BYTES;
 use super::table::Table;
 use crate::flights::child::{Running, Streams};
 use crate::flights::wall::{Deadline, pause};

@@ -1,32 +1,30 @@
-//! The benchmark: Apache Kafka and the gateway on the same machine, in turn, by the same clients.
+//! The benchmark: Fencepost and Apache Kafka on the same machine, with the same clients.
 //!
-//! One *session* is a fresh broker, a warm-up, and every case of the rows that were asked for.
-//! Sessions of the subjects alternate, so that a change in the machine's mood meets all of them;
-//! never are two brokers under load at once. A case that sees an error, a lost record or a
-//! duplicate ends the benchmark: there are no figures from a broken run.
+//! Only one broker is under load at a time. An error, a lost record or a duplicate ends the
+//! benchmark without results.
 //!
 //! Nothing here passes or fails by a time: it measures and prints.
 
+#![allow(
+    clippy::cast_precision_loss,
+    reason = "figures are reported to three digits"
+)]
+
 mod client;
 mod cluster;
+mod commits;
 mod compaction;
 mod console;
 mod consumers;
 mod disk;
 mod driver;
-mod groups;
+mod growth;
 mod hint_filter;
-mod ids;
+mod loads;
 mod machine;
 mod migration;
-mod nullserver;
-mod partitions;
-mod rdkafka;
 mod results;
-mod rows;
 mod security;
-mod stall;
-mod start;
 mod stores;
 mod subject;
 mod summary;
@@ -35,22 +33,18 @@ mod transactions;
 mod warm_up;
 
 use std::fs::create_dir_all;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use anyhow::{Context, Result, bail};
-use clap::{Parser, Subcommand, ValueEnum as _};
+use anyhow::{Context, Result};
+use clap::builder::RangedU64ValueParser;
+use clap::{Parser, Subcommand};
 
-use self::results::Results;
-use self::rows::Session;
-use self::subject::{Running, Subject};
-use crate::gatewayproc;
+use self::subject::Subject;
 use crate::loadgen;
 use crate::process::repository;
 
-/// Rows of the table that this command can measure.
-const ROWS: &[u8] = &[
-    1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18,
-];
+/// Bytes in a MiB.
+const MIB_BYTES: f64 = 1_048_576.0;
 
 /// Options of the benchmark.
 #[derive(Debug, Parser)]
@@ -58,11 +52,10 @@ const ROWS: &[u8] = &[
     name = "bench",
     about = "Fencepost beside Apache Kafka on this machine"
 )]
-#[allow(clippy::struct_excessive_bools, reason = "they are flags")]
 pub struct Args {
-    /// Rows to measure, separated by commas.
-    #[arg(long, value_delimiter = ',', default_values_t = ROWS.to_vec())]
-    pub rows: Vec<u8>,
+    /// Measure only the loads whose names contain one of these texts, separated by commas.
+    #[arg(long, value_delimiter = ',')]
+    pub only: Vec<String>,
     /// Who is measured, separated by commas.
     #[arg(
         long,
@@ -71,25 +64,19 @@ pub struct Args {
         default_values_t = [Subject::Fencepost, Subject::Kafka, Subject::KafkaFsync]
     )]
     pub subjects: Vec<Subject>,
-    /// Sessions of each subject; medians are of these.
+    /// Runs of each load on each broker.
     #[arg(long, default_value_t = 5)]
+    #[arg(value_parser = RangedU64ValueParser::<usize>::new().range(1..=100))]
     pub runs: usize,
-    /// One short session of each: shows that everything works, measures little.
+    /// Short runs without a warm-up: shows that everything works, but measures little.
     #[arg(long)]
     pub quick: bool,
     /// Where the brokers keep their data; must be on the disk that is meant.
     #[arg(long)]
     pub dir: Option<PathBuf>,
-    /// Measure the summary table instead of rows.
-    #[arg(long, conflicts_with = "rows")]
-    pub summary: bool,
-    /// Also write the summary table into docs/performance.md.
-    #[arg(long, requires = "summary")]
+    /// Also write the tables into docs/performance.md.
+    #[arg(long, conflicts_with_all = ["only", "quick"])]
     pub write: bool,
-    /// Row 12: also start with cold caches (drops the page cache of the whole machine, as row 7
-    /// does in any case).
-    #[arg(long)]
-    pub cold: bool,
     /// Instead of the benchmark, be one of its tools.
     #[command(subcommand)]
     pub tool: Option<Tool>,
@@ -108,6 +95,8 @@ pub enum Tool {
     Console,
     /// Measures rebalances with the consumer protocol beside Kafka, and large groups.
     Consumers,
+    /// Measures time and memory at the usual size and at ten times that size.
+    Growth,
     /// Measures `mirror` beside `MirrorMaker` 2, and `verify` beside plain fetching.
     Migration {
         /// Data in the source topic, in MiB.
@@ -130,12 +119,6 @@ pub enum Tool {
     },
     /// The load generator.
     Loadgen(Box<loadgen::Args>),
-    /// A server that acknowledges at once and keeps nothing: what the client alone can do.
-    NullServer {
-        /// Partitions of every topic.
-        #[arg(long, default_value_t = 16)]
-        partitions: i32,
-    },
 }
 
 /// Runs the benchmark or the tool and returns what is to be printed.
@@ -151,114 +134,23 @@ pub fn main(args: Args) -> Result<String> {
             no_broker,
         }) => stores::measure(&args, only.as_deref(), no_broker),
         Some(Tool::Loadgen(load)) => Ok(serde_json::to_string(&loadgen::run(&load)?)?),
-        Some(Tool::NullServer { partitions }) => nullserver::serve(partitions),
-        None => benchmark(&args),
+        Some(Tool::Growth) => growth::measure(&args),
+        None => summary::measure(&args),
     }
 }
 
-fn benchmark(args: &Args) -> Result<String> {
-    if let Some(row) = args.rows.iter().find(|row| !ROWS.contains(row)) {
-        bail!("--rows {row}: one of {ROWS:?}");
+impl Args {
+    /// The directory for the brokers' data, created if it is missing.
+    fn data_dir(&self) -> Result<PathBuf> {
+        let dir = self.dir.clone();
+        let dir = dir.unwrap_or_else(|| repository().join("target/bench"));
+        create_dir_all(&dir).with_context(|| dir.display().to_string())?;
+        Ok(dir)
     }
-    if args.runs == 0 || args.runs > 100 {
-        bail!("--runs {}: 1 to 100", args.runs);
-    }
-    let dir = args
-        .dir
-        .clone()
-        .unwrap_or_else(|| repository().join("target/bench"));
-    create_dir_all(&dir).with_context(|| dir.display().to_string())?;
-    if args.subjects.iter().any(|subject| !subject.is_kafka()) {
-        gatewayproc::build("release")?;
-    }
-    let runs = if args.quick { 1 } else { args.runs };
-    let mut results = Results::default();
-    if args.summary {
-        summary::measure(args, &dir, runs, &mut results)?;
-    } else {
-        measure_rows(args, &dir, runs, &mut results)?;
-    }
-    let report = format!(
-        "{}\n{}\n{}",
-        machine::describe(&dir)?,
-        results.table(&args.subjects),
-        command_line(args, runs)
-    );
-    if args.write {
-        summary::write_into_docs(&report)?;
-    }
-    Ok(report)
-}
 
-fn measure_rows(args: &Args, dir: &Path, runs: usize, results: &mut Results) -> Result<()> {
-    if args.rows.contains(&8) {
-        disk::measure(dir, runs, args.quick, results)?;
+    fn wants(&self, name: &str) -> bool {
+        self.only.is_empty() || self.only.iter().any(|text| name.contains(text))
     }
-    if args.rows.contains(&1) {
-        nullserver::ceilings(args.quick, results)?;
-    }
-    for run in 0..runs {
-        disk::beside(dir, &args.rows, args.quick, results)?;
-        for &subject in &args.subjects {
-            progress(&format!("run {} of {runs}: {}", run + 1, subject.label()));
-            session(args, subject, dir, results)?;
-        }
-        if args.rows.contains(&6) && args.subjects.contains(&Subject::Fencepost) {
-            stall::measure(dir, args.quick, results)?;
-        }
-    }
-    Ok(())
-}
-
-/// Every row that was asked for, once; each group of rows has brokers of its own, which end before
-/// the next begins.
-fn session(args: &Args, subject: Subject, dir: &Path, results: &mut Results) -> Result<()> {
-    let wants = |rows: &[u8]| rows.iter().any(|row| args.rows.contains(row));
-    if wants(&[1, 2, 3, 4, 5, 6, 14, 18]) {
-        let broker = Running::start(subject, dir)?;
-        Session::new(args, broker, results)?.measure()?;
-    }
-    if wants(&[9, 10, 11]) {
-        transactions::measure(args, subject, dir, results)?;
-    }
-    if wants(&[13]) {
-        ids::measure(args, subject, dir, results)?;
-    }
-    if wants(&[7, 13, 15]) {
-        partitions::measure(args, subject, dir, results)?;
-    }
-    if wants(&[16]) {
-        groups::measure(args, subject, dir, results)?;
-    }
-    if wants(&[17]) && subject.is_main() {
-        compaction::measure(args, subject, dir, results)?;
-    }
-    if wants(&[12, 14]) {
-        start::measure(args, subject, dir, results)?;
-    }
-    Ok(())
-}
-
-/// How to repeat this, and how many sessions there were.
-fn command_line(args: &Args, runs: usize) -> String {
-    let rows: Vec<String> = args.rows.iter().map(u8::to_string).collect();
-    let subjects = args.subjects.iter().filter_map(Subject::to_possible_value);
-    let subjects: Vec<String> = subjects
-        .map(|subject| subject.get_name().to_owned())
-        .collect();
-    let quick = if args.quick { " --quick" } else { "" };
-    let cold = if args.cold { " --cold" } else { "" };
-    let what = if args.summary {
-        "--summary".to_owned()
-    } else {
-        format!("--rows {}", rows.join(","))
-    };
-    format!(
-        "Command: `cargo run --release -p tests --bin bench -- {what} --subjects {} --runs \
-         {runs}{quick}{cold}`.\nCells are medians of {runs} alternating runs, with the range in \
-         brackets.\n",
-        subjects.join(",")
-    )
 }
 
 /// Says on standard error what is going on.

@@ -1,175 +1,91 @@
-//! Figures and the table that they become.
+//! The samples of the summary, and the tables that they become.
 
-use std::collections::BTreeMap;
-use std::fmt::Write as _;
-
+use super::loads::{Load, Sample};
 use super::progress;
 use super::subject::Subject;
 
-/// What was measured in one line of the table.
-#[derive(Debug, Clone, PartialEq)]
-pub(super) struct Case {
-    pub(super) row: u8,
-    pub(super) what: String,
-    /// Unit, with an arrow to where better lies.
-    pub(super) unit: &'static str,
-}
-
-/// The row of the summary table's cases, which are not numbered.
-pub(super) const NO_ROW: u8 = 0;
-
-/// Megabytes (10^6) per second.
-pub(super) const MB_PER_SECOND: &str = "MB/s ↑";
-/// Processor seconds of the broker per 10^9 bytes of batches or messages.
-pub(super) const CPU_PER_GB: &str = "CPU s/GB ↓";
-/// Milliseconds.
-pub(super) const MS: &str = "ms ↓";
-/// Microseconds.
-pub(super) const US: &str = "µs ↓";
-/// Events in a second.
-pub(super) const PER_SECOND: &str = "1/s ↑";
-/// Seconds.
-pub(super) const SECONDS: &str = "s ↓";
-/// Open files, sockets and the like.
-pub(super) const HANDLES: &str = "handles ↓";
-/// Processor time over time.
-pub(super) const OF_A_CORE: &str = "% of a core ↓";
-/// Mebibytes.
-pub(super) const MIB: &str = "MiB ↓";
-/// A quotient.
-pub(super) const SHARE: &str = "ratio ↓";
-/// Syncs of files and directories.
-pub(super) const SYNCS: &str = "syncs ↓";
-/// Kibibytes.
-pub(super) const KIB: &str = "KiB ↓";
-
-#[derive(Debug)]
-struct Line {
-    case: Case,
-    by_subject: BTreeMap<Subject, Vec<f64>>,
-    /// Figures of the machine or the client alone.
-    alone: Vec<f64>,
-}
-
-/// All figures so far.
+/// All samples so far, in the order of their runs.
 #[derive(Debug, Default)]
-pub(super) struct Results {
-    lines: Vec<Line>,
-}
+pub(super) struct Results(Vec<(Load, Subject, Sample)>);
 
 impl Results {
-    /// Adds a figure of a subject.
-    pub(super) fn add(&mut self, subject: Subject, case: Case, value: f64) {
-        announce(subject.label(), &case, value);
-        self.line(case)
-            .by_subject
-            .entry(subject)
-            .or_default()
-            .push(value);
+    pub(super) fn add(&mut self, load: Load, subject: Subject, sample: Sample) {
+        let (who, rate) = (subject.label(), digits(sample.rate));
+        progress(&format!("{who}: {}: {rate}", load.name()));
+        self.0.push((load, subject, sample));
     }
 
-    /// Adds a figure that belongs to no broker: a disk's or a client's own.
-    pub(super) fn add_alone(&mut self, case: Case, value: f64) {
-        announce("alone", &case, value);
-        self.line(case).alone.push(value);
+    fn values(&self, load: Load, subject: Subject, of: fn(&Sample) -> Option<f64>) -> Vec<f64> {
+        let samples = self
+            .0
+            .iter()
+            .filter(|one| (one.0, one.1) == (load, subject));
+        samples.filter_map(|(_, _, sample)| of(sample)).collect()
     }
 
-    fn line(&mut self, case: Case) -> &mut Line {
-        let found = self.lines.iter().position(|line| line.case == case);
-        let index = found.unwrap_or(self.lines.len());
-        if found.is_none() {
-            self.lines.push(Line {
-                case,
-                by_subject: BTreeMap::new(),
-                alone: Vec::new(),
-            });
-        }
-        &mut self.lines[index]
-    }
-
-    /// The markdown table, one column per subject and one per ratio to the first subject's peers.
-    pub(super) fn table(&self, subjects: &[Subject]) -> String {
-        let first = subjects.first().copied();
-        let peers: Vec<Subject> = subjects.iter().copied().filter(|s| s.is_kafka()).collect();
-        let ours = first.filter(|subject| !subject.is_kafka());
-        let is_numbered = self.lines.iter().any(|line| line.case.row != NO_ROW);
-        let mut head = if is_numbered { "| row " } else { "" }.to_owned() + "| case | unit |";
-        for subject in subjects {
-            append(
-                &mut head,
-                format_args!(" {} ({}) |", subject.label(), subject.durability()),
-            );
-        }
-        if let Some(ours) = ours {
-            for peer in &peers {
-                append(
-                    &mut head,
-                    format_args!(" {} ÷ {} |", ours.label(), peer.label()),
-                );
-            }
-        }
-        let columns = head.matches('|').count() - 1;
-        let mut table = format!("{head}\n|{}\n", "---|".repeat(columns));
-        let mut lines: Vec<&Line> = self.lines.iter().collect();
-        lines.sort_by_key(|line| line.case.row);
-        for line in lines {
-            append(
-                &mut table,
-                format_args!("{}\n", line.render(subjects, ours, &peers)),
-            );
-        }
-        table
-    }
-}
-
-impl Line {
-    fn render(&self, subjects: &[Subject], ours: Option<Subject>, peers: &[Subject]) -> String {
-        let Case { row, what, unit } = &self.case;
-        let mut text = match *row {
-            NO_ROW => format!("| {what} | {unit} |"),
-            _ => format!("| {row} | {what} | {unit} |"),
+    /// A table of rates and ratios, and one of latency and cost. The first subject is compared with
+    /// the others, run by run.
+    pub(super) fn tables(&self, loads: &[Load], subjects: &[Subject]) -> String {
+        let Some((&ours, peers)) = subjects.split_first() else {
+            return String::new();
         };
-        if !self.alone.is_empty() {
-            let blanks =
-                " |".repeat(subjects.len() - 1 + if ours.is_some() { peers.len() } else { 0 });
-            append(&mut text, format_args!(" {} |{blanks}", cell(&self.alone)));
-            return text;
-        }
-        for subject in subjects {
-            let values = self.by_subject.get(subject).map_or(&[][..], Vec::as_slice);
-            append(&mut text, format_args!(" {} |", cell(values)));
-        }
-        let Some(ours) = ours else { return text };
-        for peer in peers {
-            let ratio = match (self.median(ours), self.median(*peer)) {
-                (Some(ours), Some(peer)) if peer > 0.0 => format!("{:.2}", ours / peer),
-                _ => String::new(),
+        let mut head = vec!["Load".to_owned(), ours.label().to_owned()];
+        head.extend(peers.iter().map(|peer| format!("÷ {}", peer.label())));
+        let rates = loads.iter().map(|&load| {
+            let rates = |subject| self.values(load, subject, |sample| Some(sample.rate));
+            let unit = if load.counts_bytes() {
+                "MB/s"
+            } else {
+                "per second"
             };
-            append(&mut text, format_args!(" {ratio} |"));
-        }
-        text
+            let mut row = vec![load.name(), format!("{} {unit}", cell(&rates(ours)))];
+            for &peer in peers {
+                let ratios = rates(ours).into_iter().zip(rates(peer));
+                row.push(cell(&ratios.map(|(a, b)| a / b).collect::<Vec<_>>()));
+            }
+            row
+        });
+        let both = &subjects[..subjects.len().min(2)];
+        let costs = loads.iter().map(|&load| {
+            let medians = |subjects: &[Subject], of| {
+                let all = subjects.iter().map(|&one| self.values(load, one, of));
+                let all = all.filter_map(|values| Some(digits(spread(&values)?.1)));
+                all.collect::<Vec<_>>().join(" / ")
+            };
+            vec![
+                load.name(),
+                medians(both, |sample| sample.p99_ms),
+                medians(both, |sample| Some(sample.cost.cpu_us)),
+                medians(both, |sample| Some(sample.cost.wake_ups)),
+                medians(&[ours], |sample| Some(sample.cost.syncs)),
+            ]
+        });
+        let labels: Vec<_> = both.iter().map(|one| one.label()).collect();
+        let cost_head = [
+            "Load",
+            "p99 latency, ms",
+            "Broker CPU, µs",
+            "Wake-ups",
+            "Fsyncs",
+        ];
+        format!(
+            "{}\nLatency, and cost per operation or per MB ({}):\n\n{}",
+            table(&head, rates),
+            labels.join(" / "),
+            table(&cost_head.map(str::to_owned), costs)
+        )
     }
-
-    fn median(&self, subject: Subject) -> Option<f64> {
-        self.by_subject
-            .get(&subject)
-            .and_then(|values| spread(values))
-            .map(|(_, median, _)| median)
-    }
 }
 
-/// A long benchmark shows its figures as they come; only the table at its end counts.
-fn announce(who: &str, case: &Case, value: f64) {
-    let Case { what, unit, .. } = case;
-    progress(&format!("{who}: {what}: {} {unit}", digits(value)));
+/// A Markdown table.
+pub(super) fn table(head: &[String], rows: impl Iterator<Item = Vec<String>>) -> String {
+    let line = |cells: &[String]| format!("| {} |\n", cells.join(" | "));
+    let rows: String = rows.map(|row| line(&row)).collect();
+    format!("{}|{}\n{rows}", line(head), "---|".repeat(head.len()))
 }
 
-fn append(text: &mut String, more: std::fmt::Arguments<'_>) {
-    // Writing to a string can't fail.
-    text.write_fmt(more).ok();
-}
-
-fn cell(values: &[f64]) -> String {
+/// The median, with the range in brackets.
+pub(super) fn cell(values: &[f64]) -> String {
     match spread(values) {
         None => String::new(),
         Some((_, median, _)) if values.len() == 1 => digits(median),
@@ -190,49 +106,32 @@ fn spread(values: &[f64]) -> Option<(f64, f64, f64)> {
 }
 
 /// About three significant digits.
-fn digits(value: f64) -> String {
+pub(super) fn digits(value: f64) -> String {
     match value.abs() {
         v if v >= 100.0 => format!("{value:.0}"),
         v if v >= 10.0 => format!("{value:.1}"),
-        v if v >= 1.0 => format!("{value:.2}"),
-        _ => format!("{value:.3}"),
+        _ => format!("{value:.2}"),
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::subject::Cost;
     use super::*;
 
     #[test]
-    fn a_table_has_medians_spreads_and_ratios() {
+    fn ratios_compare_neighbouring_runs() {
         let mut results = Results::default();
-        let case = || Case {
-            row: 3,
-            what: "x".into(),
-            unit: MB_PER_SECOND,
-        };
-        for value in [300.0, 100.0, 200.0] {
-            results.add(Subject::Fencepost, case(), value);
+        for (ours, theirs) in [(300.0, 100.0), (100.0, 200.0), (200.0, 400.0)] {
+            for (subject, rate) in [(Subject::Fencepost, ours), (Subject::Kafka, theirs)] {
+                let (p99_ms, cost) = (Some(rate / 10.0), Cost::default());
+                results.add(Load::Fetch, subject, Sample { rate, p99_ms, cost });
+            }
         }
-        results.add(Subject::Kafka, case(), 50.0);
-        let disk = Case {
-            row: 1,
-            what: "client alone".into(),
-            unit: MB_PER_SECOND,
-        };
-        results.add_alone(disk, 12.34);
-        let table = results.table(&[Subject::Fencepost, Subject::Kafka]);
-        let lines: Vec<&str> = table.lines().collect();
-        assert_eq!(
-            lines,
-            [
-                "| row | case | unit | Fencepost (fsync) | Kafka (no fsync) \
-                 | Fencepost ÷ Kafka |",
-                "|---|---|---|---|---|---|",
-                "| 1 | client alone | MB/s ↑ | 12.3 | | |",
-                "| 3 | x | MB/s ↑ | 200 (100–300) | 50.0 | 4.00 |",
-            ]
-        );
+        let tables = results.tables(&[Load::Fetch], &[Subject::Fencepost, Subject::Kafka]);
+        let rates = "| fetch from the page cache | 200 (100–300) MB/s | 0.50 (0.50–3.00) |";
+        assert_eq!(tables.lines().nth(2), Some(rates));
+        assert!(tables.contains("| 20.0 / 20.0 |"), "{tables}");
     }
 
     #[test]

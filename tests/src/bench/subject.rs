@@ -28,18 +28,9 @@ impl Subject {
     pub fn label(self) -> &'static str {
         match self {
             Self::Fencepost => "Fencepost",
-            Self::FencepostOs => "Fencepost, relaxed",
+            Self::FencepostOs => "Fencepost without fsync",
             Self::Kafka => "Kafka",
-            Self::KafkaFsync => "Kafka, synced",
-        }
-    }
-
-    /// What an acknowledgement means.
-    pub fn durability(self) -> &'static str {
-        match self {
-            Self::Fencepost => "fsync",
-            Self::FencepostOs | Self::Kafka => "no fsync",
-            Self::KafkaFsync => "fsync per append",
+            Self::KafkaFsync => "Kafka with fsync",
         }
     }
 
@@ -47,11 +38,26 @@ impl Subject {
     pub fn is_kafka(self) -> bool {
         matches!(self, Self::Kafka | Self::KafkaFsync)
     }
+}
 
-    /// Whether rows that only read, start or rest are worth measuring: not in a second durability
-    /// of the same broker.
-    pub fn is_main(self) -> bool {
-        matches!(self, Self::Fencepost | Self::Kafka)
+/// The resources that a broker has used.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Cost {
+    pub(super) cpu_us: f64,
+    /// Fsyncs of files and directories. Kafka does not report them.
+    pub(super) syncs: f64,
+    /// How often one of its threads was put on a core.
+    pub(super) wake_ups: f64,
+}
+
+impl Cost {
+    /// The cost of each of `count` units of work since `before`.
+    pub(super) fn per(self, before: &Self, count: f64) -> Self {
+        Self {
+            cpu_us: (self.cpu_us - before.cpu_us) / count,
+            syncs: (self.syncs - before.syncs) / count,
+            wake_ups: (self.wake_ups - before.wake_ups) / count,
+        }
     }
 }
 
@@ -61,8 +67,8 @@ pub(super) struct Running {
     /// Who it is.
     pub(super) subject: Subject,
     broker: Broker,
-    /// A gateway's data. Behind the broker, so that it goes when the process is gone.
-    _data: Option<TempDir>,
+    /// After the broker, so that it is deleted when the process has ended.
+    data: TempDir,
 }
 
 #[derive(Debug)]
@@ -79,21 +85,25 @@ impl Running {
 
     /// The same, with some keys of Kafka's set.
     pub(super) fn with(subject: Subject, dir: &Path, keys: &[(&str, &str)]) -> Result<Self> {
-        let (broker, data) = if subject.is_kafka() {
+        let data = tempfile::tempdir_in(dir)?;
+        let broker = if subject.is_kafka() {
             let mut options = OracleOptions {
                 flush_every_append: subject == Subject::KafkaFsync,
-                parent_dir: Some(dir.to_owned()),
+                parent_dir: Some(data.path().to_owned()),
                 // What a deleted topic leaves on the disk must not add up over the cases.
-                properties: vec![("log.segment.delete.delay.ms".into(), "500".into())],
+                properties: vec![("log.segment.delete.delay.ms".into(), "10".into())],
                 ..OracleOptions::default()
             };
             let keys = keys.iter().map(|&(key, value)| (key.into(), value.into()));
             options.properties.extend(keys);
-            (Broker::Kafka(Box::new(KafkaNode::start(&options)?)), None)
+            if options.flush_every_append {
+                // Each fsync blocks a handler thread, so this broker gets Kafka's default number.
+                options
+                    .properties
+                    .push(("num.io.threads".into(), "8".into()));
+            }
+            Broker::Kafka(Box::new(KafkaNode::start(&options)?))
         } else {
-            let parent = tempfile::Builder::new()
-                .prefix("fencepost-")
-                .tempdir_in(dir)?;
             let policy = if subject == Subject::FencepostOs {
                 "os"
             } else {
@@ -111,13 +121,13 @@ impl Running {
             };
             let keys = keys.iter().map(|(key, value)| format!("{key}={value}"));
             options.overrides.extend(keys);
-            let gateway = Gateway::start(&parent.path().join("data"), &options)?;
-            (Broker::Gateway(Box::new(gateway)), Some(parent))
+            let gateway = Gateway::start(&data.path().join("data"), &options)?;
+            Broker::Gateway(Box::new(gateway))
         };
         Ok(Self {
             subject,
             broker,
-            _data: data,
+            data,
         })
     }
 
@@ -137,12 +147,27 @@ impl Running {
         }
     }
 
-    /// Syncs of files and directories so far; `None` of a broker that does not count them.
-    pub(super) fn syncs(&self) -> Result<Option<u64>> {
-        match &self.broker {
-            Broker::Kafka(_) => Ok(None),
-            Broker::Gateway(gateway) => gateway.counter("fencepost_volume_syncs_total").map(Some),
-        }
+    /// The directory that holds its data.
+    pub(super) fn dir(&self) -> &Path {
+        self.data.path()
+    }
+
+    /// What the broker has spent since it started.
+    pub(super) fn spent(&mut self) -> Result<Cost> {
+        let syncs = match &self.broker {
+            Broker::Kafka(_) => 0,
+            Broker::Gateway(gateway) => gateway.counter("fencepost_volume_syncs_total")?,
+        };
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.process().pid()))?;
+        let switches = threads.flatten().filter_map(|thread| {
+            let stat = std::fs::read_to_string(thread.path().join("schedstat")).ok()?;
+            stat.split_whitespace().nth(2)?.parse::<u64>().ok()
+        });
+        Ok(Cost {
+            cpu_us: self.process().cpu_seconds()? * 1e6,
+            syncs: syncs as f64,
+            wake_ups: switches.sum::<u64>() as f64,
+        })
     }
 
     /// Starts it again on its data after it was killed or stopped; returns with the port open.

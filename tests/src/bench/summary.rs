@@ -1,153 +1,155 @@
 //! The summary table of `docs/performance.md`. Each broker is started and warmed up once, and then
 //! the brokers take turns, so that a change in the machine's speed affects all of them.
 
-use std::path::Path;
+use anyhow::{Context as _, Result, ensure};
 
-use anyhow::{Context as _, Result};
-use tempfile::TempDir;
-
-use super::Args;
-use super::client::Client;
-use super::driver::{Driver, Library, Shape};
-use super::results::{CPU_PER_GB, Case, MB_PER_SECOND, MIB, MS, NO_ROW, PER_SECOND, Results, US};
-use super::rows::{MIB_BYTES, fetch_at_limit, produce_at_limit};
-use super::subject::{Running, Subject};
-use super::transactions::{self, INPUT};
+use super::driver::Driver;
+use super::loads::{Contestant, Load, Span};
+use super::results::{Results, cell, digits, table};
+use super::subject::Subject;
 use super::warm_up::warm_up;
+use super::{Args, MIB_BYTES, disk, machine};
 use crate::process::repository;
 
 const BEGIN: &str = "<!-- bench:begin -->";
 const END: &str = "<!-- bench:end -->";
 
-/// Producers, records per transaction, and whether each transaction commits an offset.
-const TRANSACTIONS: [(u32, u32, bool); 4] = [
-    (1, 1, false),
-    (16, 10, false),
-    (16, 10, true),
-    (64, 1, false),
-];
-
-/// Codec and batch size in KiB.
-const BATCHES: [(&str, usize); 3] = [("none", 64), ("none", 1024), ("lz4", 64)];
-
-/// A figure: its label, unit and value. The first figure of a load is its rate.
-type Figure = (String, &'static str, f64);
-
-/// Runs every load of one kind once, and returns the figures of each.
-type Loads = fn(&mut Contestant) -> Result<Vec<Vec<Figure>>>;
-
-/// A broker with a Java client of its own.
-struct Contestant {
-    quick: bool,
-    java: Driver,
-    client: Client,
-    broker: Running,
-    /// Loads run so far; each has its own topic.
-    loads: u32,
-    _logs: TempDir,
+/// Loads that are warmed up together.
+struct Kind {
+    loads: &'static [Load],
+    /// A warm-up run. `None`: a run has a fixed amount of work, and one warms the broker up.
+    warm_up: Option<Span>,
+    run: Span,
 }
 
-/// Measures the summary table.
-pub(super) fn measure(args: &Args, dir: &Path, runs: usize, results: &mut Results) -> Result<()> {
+const KINDS: [Kind; 3] = [
+    Kind {
+        loads: &[
+            Load::Transact(1, 1, false),
+            Load::Transact(16, 10, false),
+            Load::Transact(16, 10, true),
+            Load::Transact(64, 1, false),
+            Load::Generate(64),
+            Load::Commit(64),
+        ],
+        warm_up: Some(Span::of_ms(0, 2_000)),
+        run: Span::of_ms(300, 1_700),
+    },
+    Kind {
+        loads: &[
+            Load::Produce("none", 64, 16),
+            Load::Produce("none", 1024, 16),
+            Load::Produce("lz4", 64, 16),
+            Load::Produce("none", 64, 1),
+            Load::Fetch,
+        ],
+        warm_up: Some(Span::of_ms(0, 500)),
+        run: Span::of_ms(300, 1_200),
+    },
+    Kind {
+        loads: &[Load::CatchUp, Load::Compact(1, 256), Load::Compact(50, 2)],
+        warm_up: None,
+        run: QUICK,
+    },
+];
+const QUICK: Span = Span::of_ms(100, 400);
+
+/// Measures the summary and returns it as Markdown.
+pub(super) fn measure(args: &Args) -> Result<String> {
+    let wanted = |kind: &Kind| -> Vec<Load> {
+        let loads = kind.loads.iter().copied();
+        loads.filter(|load| args.wants(&load.name())).collect()
+    };
+    let loads: Vec<Load> = KINDS.iter().flat_map(wanted).collect();
+    ensure!(!loads.is_empty(), "--only matches no load");
+    let dir = tempfile::tempdir_in(args.data_dir()?)?;
+    let dir = dir.path();
+    let mut java = Driver::start(dir)?;
     let start = |subject: &Subject| Contestant::start(*subject, dir, args.quick);
-    let mut all = args
-        .subjects
-        .iter()
-        .map(start)
-        .collect::<Result<Vec<_>>>()?;
-    let kinds: [(Loads, bool); 2] = [(Contestant::transact, true), (Contestant::stream, false)];
-    for (loads, has_java_client) in kinds {
-        for one in &mut all {
-            let is_cold = !args.quick && (has_java_client || one.broker.subject.is_kafka());
-            warm_up(is_cold, |_| Ok(mean_rate(&loads(one)?)))?;
+    let mut all = (args.subjects.iter().map(start)).collect::<Result<Vec<_>>>()?;
+    for &load in &loads {
+        let mut taking_part = all.iter_mut().filter(|one| takes_part(one, load));
+        taking_part.try_for_each(|one| one.prepare(load))?;
+    }
+    let (mut results, mut limits) = (Results::default(), Vec::new());
+    for (number, kind) in KINDS.iter().enumerate() {
+        let loads = wanted(kind);
+        // Kafka goes first: its warm-up also warms the Java client, which all brokers share.
+        for one in all.iter_mut().rev().filter(|_| !args.quick) {
+            warm(one, &mut java, kind, &loads)?;
         }
-        for _ in 0..runs {
-            for one in &mut all {
-                for figure in loads(one)?.into_iter().flatten() {
-                    one.add(results, figure);
+        let span = if args.quick { QUICK } else { kind.run };
+        for _ in 0..args.runs {
+            if number == 1 {
+                limits.push(disk::limits(dir, span.time / 2)?);
+            }
+            for &load in &loads {
+                for one in all.iter_mut().filter(|one| takes_part(one, load)) {
+                    let sample = one.run(load, &mut java, span);
+                    results.add(
+                        load,
+                        one.broker.subject,
+                        sample.with_context(|| load.name())?,
+                    );
                 }
             }
         }
     }
-    for one in &mut all {
-        #[allow(clippy::cast_precision_loss, reason = "reported to three digits")]
-        let peak = one.broker.process().rss_peak_bytes()? as f64 / MIB_BYTES;
-        one.add(results, ("peak resident memory".into(), MIB, peak));
+    let report = format!(
+        "{}\n{}\n{}\n{}",
+        machine::describe(dir)?,
+        results.tables(&loads, &args.subjects),
+        peak_memory(&mut all)?,
+        limits_table(&limits)
+    );
+    if args.write {
+        write_into_docs(&report)?;
     }
-    Ok(())
+    Ok(report)
 }
 
-/// The geometric mean of the loads' rates.
-fn mean_rate(loads: &[Vec<Figure>]) -> f64 {
-    let rates = loads.iter().map(|figures| figures[0].2);
-    let (sum, count) = rates.fold((0.0, 0.0), |(sum, n), rate| (sum + rate.ln(), n + 1.0));
-    f64::exp(sum / count)
+fn takes_part(one: &Contestant, load: Load) -> bool {
+    load.writes() || matches!(one.broker.subject, Subject::Fencepost | Subject::Kafka)
 }
 
-impl Contestant {
-    fn start(subject: Subject, dir: &Path, quick: bool) -> Result<Self> {
-        let broker = Running::start(subject, dir)?;
-        let client = Client::new(broker.address())?;
-        client.create_topic(INPUT.0, INPUT.1)?;
-        let logs = tempfile::tempdir_in(dir)?;
-        Ok(Self {
-            quick,
-            java: Driver::start(Library::Java, &broker.address(), logs.path())?,
-            client,
-            broker,
-            loads: 0,
-            _logs: logs,
-        })
+/// Repeats the loads until the geometric mean of their rates stops rising.
+fn warm(one: &mut Contestant, java: &mut Driver, kind: &Kind, loads: &[Load]) -> Result<()> {
+    let mut loads = loads.to_vec();
+    loads.retain(|load| takes_part(one, *load));
+    if loads.is_empty() {
+        return Ok(());
     }
-
-    fn add(&self, results: &mut Results, (what, unit, value): Figure) {
-        let row = NO_ROW;
-        results.add(self.broker.subject, Case { row, what, unit }, value);
-    }
-
-    fn transact(&mut self) -> Result<Vec<Vec<Figure>>> {
-        let mut figures = Vec::new();
-        for (producers, records, offsets) in TRANSACTIONS {
-            let mut shape = Shape::new(producers, records);
-            shape.offsets = offsets;
-            self.loads += 1;
-            let place = transactions::place(self.loads, self.quick);
-            let (broker, client) = (&mut self.broker, &self.client);
-            let run = transactions::run(broker, client, &mut self.java, &shape, &place)?;
-            let with = if offsets { " with offsets" } else { "" };
-            let what = format!("{producers} x {records}{with}");
-            figures.push(vec![
-                (format!("transactions, {what}"), PER_SECOND, run.rate),
-                (format!("p99 latency, {what}"), MS, run.outcome.p99_ms),
-                (format!("broker CPU, {what}"), US, run.cost.cpu_us),
-            ]);
+    let is_cold = kind.warm_up.is_some() && one.broker.subject.is_kafka();
+    warm_up(is_cold, |_| {
+        let mut sum = 0.0;
+        for &load in &loads {
+            let span = kind.warm_up.unwrap_or(kind.run);
+            sum += one.run(load, java, span)?.rate.ln();
         }
-        Ok(figures)
-    }
+        Ok(f64::exp(sum / loads.len() as f64))
+    })
+}
 
-    fn stream(&mut self) -> Result<Vec<Vec<Figure>>> {
-        let mut figures = Vec::new();
-        let mut add = |what: String, (rate, cpu)| {
-            let cost = (format!("broker CPU, {what}"), CPU_PER_GB, cpu);
-            figures.push(vec![(what, MB_PER_SECOND, rate), cost]);
-        };
-        let (broker, client, quick) = (&mut self.broker, &self.client, self.quick);
-        for (codec, kib) in BATCHES {
-            self.loads += 1;
-            let topic = format!("produced-{}", self.loads);
-            let measured = produce_at_limit(broker, client, &topic, (codec, kib << 10), quick)?;
-            let codec = if codec == "none" { "plain" } else { codec };
-            add(format!("produce, {kib} KiB {codec} batches"), measured);
-        }
-        let topic = format!("fetched-{}", self.loads);
-        let measured = fetch_at_limit(broker, client, &topic, quick)?;
-        add("fetch from the page cache".into(), measured);
-        Ok(figures)
-    }
+fn peak_memory(all: &mut [Contestant]) -> Result<String> {
+    let peaks = all.iter_mut().map(|one| {
+        let peak = digits(one.broker.process().rss_peak_bytes()? as f64 / MIB_BYTES);
+        Ok(format!("{} {peak} MiB", one.broker.subject.label()))
+    });
+    let peaks = peaks.collect::<Result<Vec<_>>>()?;
+    Ok(format!("Peak resident memory: {}.\n", peaks.join(", ")))
+}
+
+fn limits_table(runs: &[Vec<(&str, f64)>]) -> String {
+    let names = runs.first().into_iter().flatten().enumerate();
+    let rows = names.map(|(index, (name, _))| {
+        let values: Vec<f64> = runs.iter().map(|run| run[index].1).collect();
+        vec![(*name).to_owned(), cell(&values)]
+    });
+    table(&["The disk alone", "Rate"].map(str::to_owned), rows)
 }
 
 /// Replaces the table in `docs/performance.md`.
-pub(super) fn write_into_docs(report: &str) -> Result<()> {
+fn write_into_docs(report: &str) -> Result<()> {
     let path = repository().join("docs/performance.md");
     let page = std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
     let page = with_report(&page, report).with_context(|| format!("missing {BEGIN} or {END}"))?;

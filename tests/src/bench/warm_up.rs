@@ -6,7 +6,7 @@ use super::progress;
 
 /// A round takes about 15 s.
 const ROUNDS_MIN: u32 = 7;
-const ROUNDS_MAX: u32 = 20;
+const ROUNDS_MAX: u32 = 12;
 /// A smaller gain over the best round so far counts as no gain.
 const GAIN_MIN: f64 = 1.02;
 
@@ -43,7 +43,7 @@ mod tests {
     fn the_warm_up_continues_while_the_rate_rises() {
         assert_eq!(rounds(false, |number| number), 1);
         assert_eq!(rounds(true, |_| 100), 7);
-        assert_eq!(rounds(true, |number| number.min(11)), 12);
-        assert_eq!(rounds(true, |number| number), 20);
+        assert_eq!(rounds(true, |number| number.min(9)), 10);
+        assert_eq!(rounds(true, |number| number), 12);
     }
 }

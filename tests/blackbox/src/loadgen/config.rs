@@ -47,6 +47,9 @@ pub struct Args {
     /// Partitions of the topic; `fetch` reads the first so many of those that there are.
     #[arg(long, default_value_t = 1)]
     pub partitions: i32,
+    /// `fetch` reads only the last of those partitions.
+    #[arg(long)]
+    pub last_only: bool,
     /// Topic config for the creation, KEY=VALUE; may be repeated.
     #[arg(long = "topic-config")]
     pub topic_configs: Vec<String>,

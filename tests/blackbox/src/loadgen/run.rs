@@ -223,7 +223,7 @@ async fn prepare_fetch(args: &Args) -> Result<(String, Vec<Position>)> {
     let there = i32::try_from(there)?.max(count);
     let metadata = ops::await_topic(&mut client, &args.topic, there).await?;
     let ends = ops::list_offsets(&mut client, &args.topic, count, ops::LATEST).await?;
-    let positions = match args.start_at {
+    let mut positions: Vec<Position> = match args.start_at {
         StartAt::Latest => (0..)
             .zip(ends)
             .map(|(partition, end)| Position {
@@ -245,6 +245,7 @@ async fn prepare_fetch(args: &Args) -> Result<(String, Vec<Position>)> {
             (0..).zip(bounds).map(position).collect()
         }
     };
+    positions.retain(|position| !args.last_only || position.partition == count - 1);
     Ok((ops::sole_leader(&metadata)?, positions))
 }
 

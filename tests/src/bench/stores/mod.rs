@@ -14,9 +14,9 @@ use blackbox::servers::{Product, Server, credentials};
 use clap::Parser as _;
 
 use super::Args;
+use super::MIB_BYTES;
 use super::cluster::Load;
 use super::driver::Shape;
-use super::rows::MIB_BYTES;
 use super::table::Table;
 use crate::cluster::Cluster;
 use crate::flights::wall::pause;
