@@ -32,13 +32,14 @@ const CASES: [(Grown, &str, usize); 6] = [
     (Grown::Groups, "groups", 1_000),
     (Grown::Connections, "connections", 500),
     (Grown::Stored(16), "MB in 16 partitions", 1_000),
-    (Grown::Stored(10_000), "MB in 10,000 partitions", 1_000),
+    (Grown::Stored(10_000), "MB in 10000 partitions", 1_000),
 ];
 /// Connections that create IDs and groups.
 const CREATORS: usize = 16;
 const IDLE: Duration = Duration::from_secs(3);
 
 pub(super) fn measure(args: &Args) -> Result<String> {
+    args.check_only(&CASES.map(|case| case.1.to_owned()))?;
     let dir = args.data_dir()?;
     let mut rows = vec![row(&dir, "empty".to_owned(), None)?];
     for (grown, name, usual) in CASES.into_iter().filter(|case| args.wants(case.1)) {

@@ -35,7 +35,7 @@ mod warm_up;
 use std::fs::create_dir_all;
 use std::path::PathBuf;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use clap::builder::RangedU64ValueParser;
 use clap::{Parser, Subcommand};
 
@@ -54,7 +54,7 @@ const MIB_BYTES: f64 = 1_048_576.0;
 )]
 pub struct Args {
     /// Measure only the loads whose names contain one of these texts, separated by commas.
-    #[arg(long, value_delimiter = ',')]
+    #[arg(long, global = true, value_delimiter = ',')]
     pub only: Vec<String>,
     /// Who is measured, separated by commas.
     #[arg(
@@ -69,10 +69,10 @@ pub struct Args {
     #[arg(value_parser = RangedU64ValueParser::<usize>::new().range(1..=100))]
     pub runs: usize,
     /// Short runs without a warm-up: shows that everything works, but measures little.
-    #[arg(long)]
+    #[arg(long, global = true)]
     pub quick: bool,
     /// Where the brokers keep their data; must be on the disk that is meant.
-    #[arg(long)]
+    #[arg(long, global = true)]
     pub dir: Option<PathBuf>,
     /// Also write the tables into docs/performance.md.
     #[arg(long, conflicts_with_all = ["only", "quick"])]
@@ -149,8 +149,25 @@ impl Args {
     }
 
     fn wants(&self, name: &str) -> bool {
-        self.only.is_empty() || self.only.iter().any(|text| name.contains(text))
+        self.only.is_empty() || self.only.iter().any(|text| has(name, text))
     }
+
+    /// Rejects a text of `--only` that matches none of `names`.
+    fn check_only(&self, names: &[String]) -> Result<()> {
+        for text in &self.only {
+            let is_known = names.iter().any(|name| has(name, text));
+            ensure!(
+                is_known,
+                "--only {text:?} matches none of: {}",
+                names.join("; ")
+            );
+        }
+        Ok(())
+    }
+}
+
+fn has(name: &str, text: &str) -> bool {
+    name.to_lowercase().contains(&text.to_lowercase())
 }
 
 /// Says on standard error what is going on.

@@ -66,7 +66,7 @@ impl Results {
             "p99 latency, ms",
             "Broker CPU, µs",
             "Wake-ups",
-            "Fsyncs",
+            &format!("Fsyncs ({})", ours.label()),
         ];
         format!(
             "{}\nLatency, and cost per operation or per MB ({}):\n\n{}",

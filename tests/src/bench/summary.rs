@@ -52,7 +52,7 @@ const KINDS: [Kind; 3] = [
         run: QUICK,
     },
 ];
-const QUICK: Span = Span::of_ms(100, 400);
+const QUICK: Span = Span::of_ms(200, 1_000);
 
 /// Measures the summary and returns it as Markdown.
 pub(super) fn measure(args: &Args) -> Result<String> {
@@ -61,7 +61,8 @@ pub(super) fn measure(args: &Args) -> Result<String> {
         loads.filter(|load| args.wants(&load.name())).collect()
     };
     let loads: Vec<Load> = KINDS.iter().flat_map(wanted).collect();
-    ensure!(!loads.is_empty(), "--only matches no load");
+    let all = KINDS.iter().flat_map(|kind| kind.loads);
+    args.check_only(&all.map(|load| load.name()).collect::<Vec<_>>())?;
     let dir = tempfile::tempdir_in(args.data_dir()?)?;
     let dir = dir.path();
     let mut java = Driver::start(dir)?;
@@ -85,12 +86,14 @@ pub(super) fn measure(args: &Args) -> Result<String> {
             }
             for &load in &loads {
                 for one in all.iter_mut().filter(|one| takes_part(one, load)) {
-                    let sample = one.run(load, &mut java, span);
-                    results.add(
-                        load,
-                        one.broker.subject,
-                        sample.with_context(|| load.name())?,
+                    let (subject, name) = (one.broker.subject, load.name());
+                    let sample = one.run(load, &mut java, span).context(name.clone())?;
+                    ensure!(
+                        sample.rate > 0.0,
+                        "{}: {name}: nothing finished during the run",
+                        subject.label()
                     );
+                    results.add(load, subject, sample);
                 }
             }
         }
@@ -104,6 +107,11 @@ pub(super) fn measure(args: &Args) -> Result<String> {
     );
     if args.write {
         write_into_docs(&report)?;
+    }
+    if args.quick {
+        return Ok(format!(
+            "{report}\nKafka was not warmed up: do not quote these ratios.\n"
+        ));
     }
     Ok(report)
 }

@@ -42,8 +42,7 @@ pub(super) const KEYS: &[Key] = &[
         "log.cleaner.io.max.bytes.per.second",
         Kind::Rate,
         "1.7976931348623157E308",
-        "The maximum average rate of compaction reads and writes. Regardless of this limit, \
-         compaction pauses for as long as it has worked.",
+        "The maximum average rate of compaction reads and writes. By default there is no limit.",
     ),
     used(
         "log.cleaner.min.cleanable.ratio",
