@@ -27,8 +27,9 @@ pub(super) fn read_ahead(file: &dyn VolumeFile, extents: &[Extent], taken: &mut 
     }
 }
 
-/// Asks for what the reads from `next` on will need of a closed file, while the client is busy.
-pub(super) fn prepare(files: &Files, log: &Log, next: i64, max_bytes: usize) -> Option<()> {
+/// Asks for what the reads after `last` will need of a closed file, while the client is busy.
+pub(super) fn prepare(files: &Files, log: &Log, last: Option<i64>, max_bytes: usize) -> Option<()> {
+    let next = last?.saturating_add(1);
     let segment = log.index.read().sealed.at_offset(next).next()?;
     let index = files.index_already(segment.file)?;
     let opened = files.open_already(segment.file).ok()?;

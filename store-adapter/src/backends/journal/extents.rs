@@ -549,6 +549,7 @@ mod tests {
             ..Segment::of(file(), &[extent(64, 10, base, last)]).unwrap()
         };
         let files = [1, 2, 3].map(|seq| FileId { seq, ..file() });
+        let sealed = |index: &LogIndex| index.sealed.iter().collect::<Vec<_>>();
         let index = |sealed: &[Segment]| {
             let mut index = LogIndex::default();
             index.sealed.edit(|all| all.extend(sealed));
@@ -563,31 +564,22 @@ mod tests {
         let joined = segment(1, 5, 14);
         let mut found = index(&all);
         found.join(&files, joined);
-        assert_eq!(
-            Vec::from_iter(found.sealed.iter()),
-            [all[0], joined, all[3]]
-        );
+        assert_eq!(sealed(&found), [all[0], joined, all[3]]);
         // The log had nothing in the first of them, or nothing at all.
         let mut found = index(&all[2..]);
         found.join(&files, segment(1, 10, 14));
-        assert_eq!(
-            Vec::from_iter(found.sealed.iter()),
-            [segment(1, 10, 14), all[3]]
-        );
+        assert_eq!(sealed(&found), [segment(1, 10, 14), all[3]]);
         let mut found = index(&all[3..]);
         found.join(&files, joined);
-        assert_eq!(Vec::from_iter(found.sealed.iter()), [all[3]]);
+        assert_eq!(sealed(&found), [all[3]]);
         // More of it is there than was joined.
         let mut found = index(&all);
         found.join(&files, segment(1, 5, 13));
-        assert_eq!(Vec::from_iter(found.sealed.iter()), all);
+        assert_eq!(sealed(&found), all);
         // The others were not removed before the process ended.
         let mut found = index(&[all[0], joined, all[2], all[3]]);
         found.forget_joined();
-        assert_eq!(
-            Vec::from_iter(found.sealed.iter()),
-            [all[0], joined, all[3]]
-        );
+        assert_eq!(sealed(&found), [all[0], joined, all[3]]);
     }
 
     #[test]

@@ -68,9 +68,7 @@ pub(crate) async fn run(files: Arc<Files>, mut jobs: mpsc::Receiver<Job>) {
                     let read = read(&files, &log, range).await;
                     let last = read.iter().flatten().next_back().map(Passed::last_offset);
                     answer(reply, read);
-                    if let Some(last) = last {
-                        prepare(&files, &log, last.saturating_add(1), range.max_bytes);
-                    }
+                    prepare(&files, &log, last, range.max_bytes);
                 }
             }
             Job::Find(log, from, time, reply) => {

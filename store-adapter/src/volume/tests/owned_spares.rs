@@ -127,7 +127,7 @@ mod on_disk {
     fn a_link_or_directory_in_place_of_the_target_is_not_reused() {
         let (dir, claim) = start();
         let (target, other) = (dir.path().join(TARGET), dir.path().join("other"));
-        fs::write(&other, "x").unwrap();
+        fs::copy(&target, &other).unwrap();
         fs::remove_file(&target).unwrap();
         symlink(&other, &target).unwrap();
         block_on(write(&claim, TARGET, "first"));
