@@ -205,6 +205,43 @@ async fn a_shard_opened_again_by_its_process_keeps_what_tells_how_long_a_file_is
     }
 }
 
+/// Runs the delayed removal, and checks that the next owner finds what this one has.
+async fn survives_the_late_removal(volume: &MemoryVolume, store: &JournalStore) {
+    let expected = read_all(store, 0).await.unwrap();
+    volume.run_late(0).unwrap();
+    let taker = store_on(volume, &empty());
+    assert_eq!(open(&taker, 2).await.unwrap().damaged, []);
+    assert_eq!(read_all(&taker, 0).await.unwrap(), expected);
+}
+
+/// The abandoned file's header says where the file with the failed round ends.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_removal_of_an_abandoned_file_does_not_bring_a_failed_round_back() {
+    let (volume, faults, store) = faulty().await;
+    submit_sized(&store, 0, 0, 1, 100_000).await.unwrap();
+    faults.next(StepOp::SyncData, StepOutcome::Fail(StepFault::Io));
+    faults.next(StepOp::SyncData, StepOutcome::Fail(StepFault::Io));
+    faults.next(StepOp::Remove, StepOutcome::Late(StepFault::Io));
+    submit(&store, 0, 1, 77).await.unwrap_err();
+    open(&store, 1).await.unwrap();
+    submit(&store, 0, 1, 2).await.unwrap();
+    survives_the_late_removal(&volume, &store).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_name_whose_removal_may_still_run_is_not_used_for_records() {
+    let (volume, faults, store) = faulty().await;
+    faults.next(StepOp::CreateNew, StepOutcome::FailAfter(StepFault::Io));
+    faults.next(StepOp::Remove, StepOutcome::Late(StepFault::Io));
+    for end in 0..6 {
+        if submit_sized(&store, 0, end, 1, 300_000).await.is_err() {
+            open(&store, 1).await.unwrap();
+            submit_sized(&store, 0, end, 1, 300_000).await.unwrap();
+        }
+    }
+    survives_the_late_removal(&volume, &store).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_disk_answers_full_and_recovers_when_space_returns() {
     let volume = MemoryVolume::new();

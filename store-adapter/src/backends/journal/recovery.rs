@@ -89,8 +89,8 @@ pub(crate) struct Opened {
     pub(crate) refs: BTreeMap<FileId, usize>,
     /// Files that nothing needs.
     pub(crate) dead: Vec<FileId>,
-    /// Own files of before whose length only the next file's header tells: seals are of those of
-    /// earlier owners.
+    /// Earlier files of this epoch without a footer. They may lack a seal while a log is corrupt,
+    /// so the header of the next file is kept.
     pub(crate) unsure: BTreeSet<FileId>,
     /// What to report.
     pub(crate) info: ShardInfo,
@@ -236,7 +236,7 @@ async fn recover(
     make_durable(volume, request.shard, &reads).await?;
     let mut table = replay.finish();
     let refs = index_logs(request.shard, &mut table, &reads, &mut indexes);
-    let sealed = super::seals::next(&seals, own.epoch, (&sources, &reads), &table);
+    let sealed = super::seals::next(&seals, own, (&sources, &reads), &table);
     if sealed != seals {
         write_seals(&claim, request.shard, &sealed).await?;
     }

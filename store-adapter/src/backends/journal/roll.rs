@@ -42,7 +42,7 @@ impl Writer {
         let file = match volume.create_new(&path(id)).await {
             // Left by an attempt whose outcome was lost: it has no header.
             Err(VolumeError::AlreadyExists { .. }) => {
-                volume.remove(&path(id)).await?;
+                self.abandon(id).await?;
                 volume.create_new(&path(id)).await?
             }
             outcome => outcome?,
@@ -50,7 +50,7 @@ impl Writer {
         let next = match begin_file(&volume, &file, header, &self.table).await {
             Ok(next) => next,
             Err(error) => {
-                self.abandon(id).await;
+                self.abandon(id).await.unwrap_or_default();
                 return Err(error);
             }
         };
@@ -95,7 +95,7 @@ impl Writer {
         let error = match newest::witness(&self.claim, id).await {
             Ok(()) => return Ok(()),
             Err(OwnedError::NotApplied(error)) => {
-                self.abandon(id).await;
+                self.abandon(id).await.unwrap_or_default();
                 return Err(error);
             }
             Err(error) => error,
@@ -117,18 +117,19 @@ impl Writer {
     }
 
     /// Takes back a file that could not be begun. While it may be found, the file before it must
-    /// not grow: its header says where that one ends.
-    async fn abandon(&self, id: FileId) {
+    /// not grow: its header says where that one ends. Nor may its name be used again while the
+    /// removal may still run. So a failure also takes the shard offline.
+    async fn abandon(&self, id: FileId) -> Result<(), VolumeError> {
         let volume = self.parts.files.volume();
         let removed = async {
             volume.remove(&path(id)).await?;
             volume.sync_dir(&journal_dir(id.shard)).await
         };
-        if let Err(error) = removed.await {
+        removed.await.inspect_err(|error| {
             let error = StoreError::Offline(error.to_string());
             tracing::error!(shard = self.shard.id.0, %error, "the shard is offline");
             self.shard.queue.close(&error);
-        }
+        })
     }
 
     /// The index of the file that is being written.
