@@ -6,8 +6,8 @@
 //! files and offsets stays, a crash leaves the one or the other, and a fenced owner changes
 //! nothing. In the background, one file at a time, for half of the time at most.
 //!
-//! Compaction goes the same way: the batches of some logs pass a sieve while their file is written
-//! anew (`sift.rs`), but without those rests.
+//! Compaction rewrites files the same way, filtering the batches of some logs (`sift.rs`). It
+//! pauses only to keep to its byte limit.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
