@@ -1,0 +1,120 @@
+//! A broker on PostgreSQL.
+
+use blackbox::migration::Log;
+use blackbox::servers::{PASSWORD, Product, USER, credentials};
+
+use super::Setup;
+
+#[test]
+#[ignore = "stage servers: needs PostgreSQL"]
+fn postgres_is_checked_at_startup_and_by_store_check() {
+    let it = Setup::new(Product::Postgres);
+    it.serves_and_guards_its_data();
+    let (url, name) = (&it.url, &it.name);
+    let sql = |sql: &str| drop(it.server.sql(sql).unwrap());
+    let rejects = |url: &str, part| it.rejects(1, ("data", url), &[], part);
+    it.rejects(
+        1,
+        ("data", url),
+        &[("PGPASSWORD", "hunter2")],
+        "password authentication failed",
+    );
+    rejects(
+        &url.replace('@', ":hunter2@"),
+        "password authentication failed",
+    );
+    rejects(&url.replace("/postgres?", "/missing?"), "does not exist");
+    sql(&format!("CREATE USER guest PASSWORD '{PASSWORD}'"));
+    it.rejects(
+        1,
+        ("other", &it.server.url("new").replace(USER, "guest")),
+        &[],
+        "permission denied",
+    );
+
+    rejects(&url.replace(USER, "guest"), "permission denied for schema");
+    it.rejects(
+        1,
+        ("data", url),
+        &[("PGSSLMODE", "verify-full")],
+        "certificate",
+    );
+
+    let roots = format!(
+        "&sslrootcert={}",
+        it.server.path("data/server.crt").display()
+    );
+    rejects(&format!("{url}&sslmode=verify-full"), "certificate");
+    rejects(
+        &format!("{url}&sslmode=verify-full{roots}"),
+        "not valid for name",
+    );
+    let file = format!("&password_file={}", it.server.path("password").display());
+    let verified =
+        format!("{url}&sslmode=verify-full{roots}{file}").replace("127.0.0.1", "localhost");
+    let mut broker = it.start(&verified, Vec::new());
+    assert_eq!(
+        broker.command("consume t -e", "").unwrap(),
+        "a-needle\nb\nc\n"
+    );
+    broker.stop().unwrap();
+
+    let check = format!("store check --deep --store {url}");
+    sql(&format!(
+        "UPDATE {name}.batches SET bytes = set_byte(bytes, 70, 1) WHERE last_offset = 1"
+    ));
+    it.expect(1, &check, &[], "the batch that ends at offset 1 is corrupt");
+    sql(&format!("DELETE FROM {name}.batches WHERE last_offset = 1"));
+    it.expect(1, &check, &[], "batches are missing");
+    sql(&format!("UPDATE {name}.format SET version = 2"));
+    rejects(url, "has format 2");
+    sql("ALTER SYSTEM SET fsync = off");
+    it.server.kill().unwrap();
+    it.server.restart().unwrap();
+    rejects(url, "fsync=off");
+}
+
+#[tokio::test]
+#[ignore = "stage servers: needs PostgreSQL"]
+async fn sql_reads_what_a_read_committed_consumer_does() {
+    let it = Setup::new(Product::Postgres);
+    let broker = it.start(&it.url, credentials());
+    let log = Log::default()
+        .records("a=1 b=2")
+        .txn(1, "c=aborted")
+        .txn(2, "d=3")
+        .marker(1, false);
+    let log = log
+        .marker(2, true)
+        .txn(1, "e=4")
+        .marker(1, true)
+        .txn(2, "f=open")
+        .records("g=later");
+    log.create(&broker.address(), "t", "").await;
+    let records = |arguments: &str| {
+        let columns = r#""offset" || ':' || convert_from(key || '=' || value, 'UTF8')"#;
+        it.server.sql(&format!(
+            "SELECT {columns} FROM {}.records({arguments})",
+            it.name
+        ))
+    };
+    assert_eq!(records("'t', 0").unwrap(), "0:a=1\n1:b=2\n3:d=3\n6:e=4");
+    let consumed = broker.command(r"consume t -e -f %o:%k=%s\n", "").unwrap();
+    assert_eq!(consumed.trim_end(), records("'t', 0").unwrap());
+    assert_eq!(records("'t', 0, 1").unwrap(), "1:b=2\n3:d=3\n6:e=4");
+    let count = format!(
+        "SELECT count(*) FROM {}.committed_batches WHERE topic = 't'",
+        it.name
+    );
+    assert_eq!(it.server.sql(&count).unwrap(), "3");
+
+    broker
+        .command("topic create z -p 1 -c compression.type=lz4", "")
+        .unwrap();
+    broker.command("produce z", "x\n").unwrap();
+    let error = format!("{:#}", records("'z', 0").unwrap_err());
+    assert!(
+        error.contains("the batch at offset 0 is compressed"),
+        "{error}"
+    );
+}
