@@ -6,15 +6,16 @@
 #   scripts/test.sh all                   the default tier, then every long stage
 #   scripts/test.sh only TARGET [ARG...]  one test program; ARG goes to it, such as a name filter
 #
-# STAGE: stores simulation space full-disks power-cuts kafka clients frameworks cluster suites
-#        install
+# STAGE: stores simulation space full-disks power-cuts kafka clients frameworks cluster upgrade
+#        suites install
 # TARGET: wire system clients whitebox integration amplification conformance recovery unit
 #
 # Builds and clients are cached in $FENCEPOST_CACHE (default: ~/.cache/fencepost).
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-full=(stores simulation space full-disks power-cuts kafka clients frameworks cluster suites install)
+full=(stores simulation space full-disks power-cuts kafka clients frameworks cluster upgrade suites
+    install)
 targets=(wire system clients whitebox integration amplification conformance recovery unit)
 
 FENCEPOST_CACHE=$(realpath -m "${FENCEPOST_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/fencepost}")

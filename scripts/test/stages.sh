@@ -200,6 +200,13 @@ stage_cluster() {
     run_marked cluster 2
 }
 
+# Brokers of the last release are upgraded one by one under an exactly-once load.
+stage_upgrade() {
+    scripts/setup-clients.sh packages python java flights servers
+    scripts/test/build-release.sh 48de67d
+    run_marked upgrade 2
+}
+
 stage_suites() {
     scripts/setup-clients.sh packages toolchains platformatic java go librdkafka suites-python \
         suites-rust

@@ -1,6 +1,6 @@
-//! Every public Rust path of release 5ce46b4: modules, items, enum variants, and the associated
-//! items that are not generic. This file must keep compiling. Never remove or change a line: keep
-//! a moved item's path with a re-export.
+//! Every public Rust path of releases 5ce46b4 and 48de67d: modules, items, enum variants, and the
+//! associated items that are not generic. This file must keep compiling. Never remove or change a
+//! line: keep a moved item's path with a re-export.
 
 #![allow(unused_imports, elided_lifetimes_in_paths, reason = "that the paths resolve is the test")]
 
@@ -596,3 +596,154 @@ members!(store_adapter::volume::owned::Draft: file);
 members!(store_adapter::volume::owned::OwnedFiles: attach, claim_next, new, present_owner,
     take_over, volume);
 members!(store_adapter::volume::posix::PosixVolume: root);
+
+// Added by 48de67d.
+
+paths!(admin_api: CurrentTls, Fault, FaultError, FaultRule, Faults, Options);
+paths!(admin_api::FaultError: Invalid, TooMany);
+paths!(admin_api::views: ClusterViews, ConfigEntry, DataViews, LedPartition, Record, Responder,
+    Topic);
+members!(admin_api::Fault: new);
+members!(admin_api::FaultRule: new);
+members!(admin_api::views::Record: marker, new);
+
+paths!(coordinator::machine: acl);
+paths!(coordinator::machine::acl: Acl, Acls, CLUSTER, Client, Operation, Pattern, Permission,
+    Resource);
+paths!(coordinator::machine::acl::Operation: All, Alter, AlterConfigs, ClusterAction, Create,
+    CreateTokens, Delete, Describe, DescribeConfigs, DescribeTokens, IdempotentWrite, Read,
+    TwoPhaseCommit, Write);
+paths!(coordinator::machine::acl::Pattern: Literal, Prefixed);
+paths!(coordinator::machine::acl::Permission: Allow, Deny);
+paths!(coordinator::machine::acl::Resource: Cluster, DelegationToken, Group, Topic,
+    TransactionalId, User);
+paths!(coordinator::machine::group: consumer);
+paths!(coordinator::machine::group::GroupType: Consumer);
+paths!(coordinator::machine::group::consumer: Assignor, Beat, ConsumerConfig, ConsumerError,
+    ConsumerGroup, Heartbeat, Member, Names, Partition, Partitions, Resolved, Revision, Roster,
+    Subscription, Timing, Topics, Turn, by_topic);
+paths!(coordinator::machine::group::consumer::Assignor: Range, Uniform);
+paths!(coordinator::machine::group::consumer::ConsumerError: Classic, CommitWithoutEpoch,
+    FencedMemberEpoch, Full, Group, StaleMemberEpoch, UnreleasedInstanceId, Unresolved);
+paths!(coordinator::machine::txn: Trace, Traces, Written);
+paths!(coordinator::service::cluster: Member, Membership, PEER_VERSION, Roster, Secret,
+    SecurityView);
+paths!(coordinator::service::cluster::StartError: CannotJoin, Store);
+paths!(coordinator::service::groups: GROUP_CONFIGS_PREFIX);
+paths!(coordinator::volume::format: Credential);
+members!(coordinator::machine::acl::Acl: covers, new);
+members!(coordinator::machine::acl::Acls: allow_some, decide, iter);
+members!(coordinator::machine::acl::Operation: ALL, code, from_code);
+members!(coordinator::machine::acl::Pattern: ALL, code, from_code);
+members!(coordinator::machine::acl::Permission: ALL, code, from_code);
+members!(coordinator::machine::acl::Resource: ALL, code, from_code);
+members!(coordinator::machine::group::classic::DescribedMember: partitions);
+members!(coordinator::machine::group::consumer::Assignor: name, named);
+members!(coordinator::machine::group::consumer::ConsumerConfig: timing_of);
+members!(coordinator::machine::group::consumer::ConsumerGroup: heartbeat, new, roster);
+members!(coordinator::machine::group::consumer::Member: holds, is_classic);
+members!(coordinator::machine::group::consumer::Roster: state);
+members!(coordinator::machine::group::consumer::Timing: CONFIGS, values);
+members!(coordinator::machine::group::consumer::Turn: new);
+members!(coordinator::machine::producer::BatchMeta: imported);
+members!(coordinator::machine::producer::ProducerStates: fail_tail, follows_redirected,
+    has_queued, imported_txns, redirect);
+members!(coordinator::machine::txn::Traces: begin, end, get, open);
+members!(coordinator::service::cluster::Assignment: txn_slot);
+members!(coordinator::service::cluster::ClusterNode: confirm_owner, follow_security,
+    is_controller, is_current, is_shared, join, refresh, roster, secret, security,
+    set_peer_address, start_with_id);
+members!(coordinator::service::cluster::Member: is_live);
+members!(coordinator::service::cluster::Membership: new);
+members!(coordinator::service::cluster::Secret: bytes, new);
+members!(coordinator::service::cluster::SecurityView: differs);
+members!(coordinator::service::cluster::TopicIndex: partitions_by_shard);
+members!(coordinator::service::groups::Groups: check_fetch, consumer_config, consumer_heartbeat,
+    emptied, roster, start_with, trace);
+members!(coordinator::service::groups::Offsets: assign, commit_by_epoch, held_slot);
+members!(coordinator::service::txns::Txns: assign, visit_active);
+members!(coordinator::volume::format::Credential: blank, find);
+
+paths!(gateway: Fault, FaultError, FaultRule, Faults, import, sasl, scram);
+paths!(gateway::api::ApiRequest: AlterUserScramCredentials, CreateAcls, DeleteAcls, DescribeAcls,
+    DescribeClientQuotas, DescribeQuorum, DescribeUserScramCredentials, SaslAuthenticate,
+    SaslHandshake);
+paths!(gateway::api::ApiResponse: AlterUserScramCredentials, CreateAcls, DeleteAcls, DescribeAcls,
+    DescribeClientQuotas, DescribeQuorum, DescribeUserScramCredentials, SaslAuthenticate,
+    SaslHandshake);
+paths!(gateway::boot: Sharing);
+paths!(gateway::boot::StoreKind: Remote);
+paths!(gateway::broker: PeerError, PeerTransport, fetch_session, txns);
+paths!(gateway::broker::PeerError: NotSent, Unknown);
+paths!(gateway::broker::fetch_session: Answered, FetchKey, FetchPlan, FetchSessions, FetchWish,
+    SessionError, SessionRequest);
+paths!(gateway::broker::txns: LocalMarkers, NodeHomes, QueuePasses, history, hold, ports,
+    start_passes);
+paths!(gateway::broker::txns::history: History, HistoryCounters, HistoryRead);
+paths!(gateway::broker::txns::hold: Hold, Holds);
+paths!(gateway::config: BrokerConfig, CleanerConfig, CompactionRules, Limits, RetentionRules,
+    StoreKind, TimestampType, TopicRules, WHOLE, jaas, keystore, parse_properties, principal,
+    read_text, topic_config, users);
+paths!(gateway::config::jaas: parse);
+paths!(gateway::config::keystore: Passwords, Store, read);
+paths!(gateway::config::principal: Rules, subject);
+paths!(gateway::config::topic_config: Applied, ConfigOp, TOPIC_KEYS, applied, applied_to_broker,
+    change, check_change, keys, millionths, rules);
+paths!(gateway::config::topic_config::keys: ConfigType, TOPIC_KEYS, TopicKey, Use, find,
+    find_dynamic);
+paths!(gateway::config::users: parse);
+paths!(gateway::handlers: error_code);
+paths!(gateway::handlers::error_code: NO_CONSUMER_PROTOCOL, append, delete_records, group,
+    has_log_start, marker, no_topic, no_topic_in_metadata, not_in_txn, read, stage, topic, txn,
+    txn_group, txn_of_broker, txn_offsets, unavailable_partition, undecided, validate,
+    validate_has_log_start);
+paths!(gateway::import: ABORT_TAG, ACKS, CONFIGS, COPIED_CONFIG, HOSTS_CONFIG, LOG_START_TAG,
+    PROMOTED_CONFIG, SOURCE_CONFIG, VERSION);
+paths!(gateway::metrics: Compacted, HistoryCounters, LogLimit, error_name);
+paths!(gateway::sasl: Exchange, Step, Users);
+paths!(gateway::sasl::Step: Challenge, Done, Failed);
+paths!(gateway::scram: ITERATIONS, Scram, nonce);
+paths!(gateway::scram::Scram: Sha256, Sha512);
+members!(gateway::Gateway: faults);
+members!(gateway::boot::Running: hand_over, join);
+members!(gateway::boot::Sharing: new);
+members!(gateway::broker::Broker: serve_peer);
+members!(gateway::config::Origin: DEFAULT_FLAG);
+members!(gateway::config::Settings: complete, of_listeners, shadowed);
+members!(gateway::config::keystore::Store: add);
+members!(gateway::config::principal::Rules: apply, parse);
+members!(gateway::gateway::Builder: store);
+members!(gateway::sasl::Exchange: new, step);
+members!(gateway::scram::Scram: ALL, code, from_code, from_name, hash, keys, mask, name, salted,
+    sign, upsertion);
+
+paths!(store_adapter: postgres, remote, s3, server, tls);
+paths!(store_adapter::batch: IMPORTED_EPOCH);
+paths!(store_adapter::compression: Compression);
+paths!(store_adapter::postgres: Postgres, PostgresConfig);
+paths!(store_adapter::records: walk);
+paths!(store_adapter::remote: Change, Claim, Engine, Head, Logs, RemoteStore, Round, Row, Span);
+paths!(store_adapter::runtime: local);
+paths!(store_adapter::runtime::local: FixedHost, Host, IdentityFile, LocalIdentity,
+    MemoryIdentity, ProcHost);
+paths!(store_adapter::s3: S3, S3Config);
+paths!(store_adapter::server: Server);
+paths!(store_adapter::server::Server: Postgres, S3);
+paths!(store_adapter::store: Requests, Tally, offline);
+paths!(store_adapter::store::offline: Finding, Layout, OfflineFile, OfflineLog, StoredShard,
+    layouts);
+paths!(store_adapter::tls: Verifier, provider);
+paths!(store_adapter::volume::owned: fnv1a128);
+members!(store_adapter::batch::Batch: imported);
+members!(store_adapter::compression::Compression: batch, new, with_level);
+members!(store_adapter::postgres::Postgres: new);
+members!(store_adapter::remote::Head: new);
+members!(store_adapter::remote::RemoteStore: inspect);
+members!(store_adapter::remote::Row: new);
+members!(store_adapter::runtime::Pace: of_bytes);
+members!(store_adapter::s3::S3: new);
+members!(store_adapter::server::Server: label, store);
+members!(store_adapter::store::Requests: count, totals);
+members!(store_adapter::tls::Verifier: new);
+members!(store_adapter::volume::owned::Claim: replace_reusing);
+members!(store_adapter::volume::owned::OwnedFiles: highest_claim, sync_dir);

@@ -2,7 +2,7 @@
 //! started again.
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -77,13 +77,14 @@ impl Broker {
     /// # Errors
     /// As there.
     pub fn start_with(kind: Kind, dir: &Path, settings: &[(&str, &str)]) -> anyhow::Result<Self> {
-        Self::start_on(kind, None, dir, settings)
+        Self::start_on(kind, (None, None), dir, settings)
     }
 
-    /// [`Broker::start_with`], with the records on a server of its own.
+    /// [`Broker::start_with`], with the records on a server of its own. If a cluster starts with
+    /// another `binary`, each of its first outages upgrades one broker to the binary under test.
     pub fn start_on(
         kind: Kind,
-        store: Option<Product>,
+        (store, binary): (Option<Product>, Option<PathBuf>),
         dir: &Path,
         settings: &[(&str, &str)],
     ) -> anyhow::Result<Self> {
@@ -93,6 +94,7 @@ impl Broker {
         let options = GatewayOptions {
             overrides,
             server: server.clone(),
+            binary,
             ..GatewayOptions::default()
         };
         let (node, address) = match kind {
@@ -152,6 +154,12 @@ impl Broker {
     /// # Errors
     /// If it had ended on its own before: a broker must survive its load.
     pub fn kill(&mut self) -> anyhow::Result<()> {
+        if let Node::Cluster(cluster, _) = &mut self.node {
+            let is_old = |broker: &mut Gateway| broker.options().binary.take().is_some();
+            if let Some(id) = cluster.brokers.iter_mut().position(is_old) {
+                return cluster.stop(id);
+            }
+        }
         if let Some((server, outages)) = &mut self.server {
             *outages += 1;
             if *outages % 2 == 1 {

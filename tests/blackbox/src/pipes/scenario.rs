@@ -58,6 +58,8 @@ pub struct Scenario {
     pub store: Option<Product>,
     /// The clients share one group with the consumer protocol, and one output.
     pub is_shared: bool,
+    /// The commit of the release that the brokers start with, and are upgraded from.
+    pub release: Option<&'static str>,
 }
 
 impl Scenario {
@@ -108,7 +110,9 @@ pub fn run(kind: Kind, scenario: Scenario, dir: &Path) -> anyhow::Result<Report>
     if kind != Kind::Kafka {
         settings.push(("transaction.version", &version));
     }
-    let broker = Broker::start_on(kind, scenario.store, dir, &settings)?;
+    let released = |commit| cache_dir().join(format!("released/fencepost-{commit}"));
+    let made_of = (scenario.store, scenario.release.map(released));
+    let broker = Broker::start_on(kind, made_of, dir, &settings)?;
     let limits = u32::try_from(scenario.records.div_ceil(LIMIT_RECORDS).max(1))?;
     let mut run = Run {
         scenario,

@@ -33,6 +33,7 @@ fn pass(version: u8) -> anyhow::Result<()> {
         lasting: Duration::ZERO,
         store: None,
         is_shared: false,
+        release: None,
     };
     play(kind, scenario)
 }
@@ -72,6 +73,7 @@ fn librdkafka_and_java_through_a_kill() -> anyhow::Result<()> {
         lasting: Duration::ZERO,
         store: None,
         is_shared: false,
+        release: None,
     };
     play(Kind::from_env()?, scenario)
 }
@@ -93,6 +95,7 @@ fn outages(clients: &'static [Client], version: u8, seconds: u16) -> anyhow::Res
         lasting: Duration::from_secs(seconds.into()),
         store: None,
         is_shared: false,
+        release: None,
     })
 }
 
@@ -173,4 +176,27 @@ fn librdkafka_on_s3() -> anyhow::Result<()> {
 #[ignore = "stage cluster: takes ten minutes"]
 fn three_brokers_on_s3_for_ten_minutes() -> anyhow::Result<()> {
     three_brokers_on(Product::Minio)
+}
+
+/// Three outages upgrade the brokers one by one, and the fourth kills an upgraded one.
+fn upgrade(store: Option<Product>) -> anyhow::Result<()> {
+    let scenario = Scenario {
+        store,
+        release: Some("48de67d"),
+        client_kills: 0,
+        ..outages(&THREE[..2], 2, 60)?
+    };
+    play(Kind::Cluster, scenario)
+}
+
+#[test]
+#[ignore = "stage upgrade: needs the released binary"]
+fn rolling_upgrade_on_the_journal() -> anyhow::Result<()> {
+    upgrade(None)
+}
+
+#[test]
+#[ignore = "stage upgrade: needs the released binary and PostgreSQL"]
+fn rolling_upgrade_on_postgres() -> anyhow::Result<()> {
+    upgrade(Some(Product::Postgres))
 }

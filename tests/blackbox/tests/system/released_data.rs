@@ -11,6 +11,8 @@ use blackbox::process::repository;
 use blackbox::raw::{RawClient, fetch, group, txn};
 use blackbox::servers::{Product, Server, credentials};
 use blackbox::wallclock::poll_until;
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::{ConsumerGroupDescribeRequest, DescribeConfigsRequest, GroupId};
 use tempfile::TempDir;
 
 fn unpack(archive: &str, dir: &Path) {
@@ -109,6 +111,28 @@ async fn the_journal_of_5ce46b4() {
 #[tokio::test]
 async fn layout_kv_of_5ce46b4() {
     opens_whole("5ce46b4/kv.tar.gz", "sled:?layout=kv").await;
+}
+
+#[tokio::test]
+async fn consumer_groups_and_mirror_topics_of_48de67d() {
+    let (gateway, _dir) = open("48de67d/journal.tar.gz", "sled:");
+    let mut client = RawClient::connect(&gateway.address()).await.unwrap();
+    let request =
+        ConsumerGroupDescribeRequest::default().with_group_ids(vec![GroupId("audit".into())]);
+    let group = client.call(&request, 1).await.unwrap().groups.remove(0);
+    assert_eq!((group.error_code, &*group.group_state), (0, "Stable"));
+    let assigned = &group.members[0].assignment.topic_partitions[0];
+    assert_eq!(assigned.partitions, [0, 1]);
+    let resource = DescribeConfigsResource::default()
+        .with_resource_type(32)
+        .with_resource_name("audit".into())
+        .with_configuration_keys(Some(vec!["consumer.session.timeout.ms".into()]));
+    let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+    let configs = client.call(&request, 4).await.unwrap().results.remove(0);
+    assert_eq!(configs.configs[0].value.as_deref(), Some("60000"));
+    let configs = gateway.command("topic configs copy", "").unwrap();
+    assert!(configs.contains("cluster/topic"), "{configs}");
+    is_whole(gateway).await;
 }
 
 #[tokio::test]
