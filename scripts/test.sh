@@ -14,6 +14,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
+default=(setup lint scripts build tests exactly-once security servers console)
 full=(stores simulation space full-disks power-cuts kafka clients frameworks cluster upgrade suites
     install)
 targets=(wire system clients whitebox integration amplification conformance recovery unit)
@@ -75,9 +76,21 @@ run_stage() {
     printf '== %s\n' "${summary[-1]}"
 }
 
+# Counts the marked tests of the stages that did not run as skipped.
+count_left_out() {
+    local name count marked
+    marked=$(list_marked)
+    for name in "${default[@]}" "${full[@]}"; do
+        [[ " ${stages[*]} " != *" $name "* ]] || continue
+        count=$(grep -c "^$name " <<<"$marked") || true
+        skipped=$((skipped + count))
+        summary+=("$(printf '%-13s          not run (skipped %d)' "$name" "$count")")
+    done
+}
+
 case "${1:-default}:$#" in
-    default:0) stages=(setup lint scripts build tests exactly-once security servers console) ;;
-    all:1) stages=(setup lint scripts build tests exactly-once security servers console "${full[@]}") ;;
+    default:0) stages=("${default[@]}") ;;
+    all:1) stages=("${default[@]}" "${full[@]}") ;;
     quick:1) stages=(lint build tests) ;;
     full:1) stages=(build "${full[@]}") ;;
     full:*)
@@ -103,6 +116,8 @@ for stage in "${stages[@]}"; do
     # Nothing can run without these.
     [[ $failed == "$before" || ($stage != setup && $stage != build) ]] || break
 done
+# Listing the tests needs a build. Whoever picks tests or stages knows what is left out.
+[[ $stage != "${stages[-1]}" || ${1:-} == only || ${1:-} == full ]] || count_left_out
 printf '\n== summary (%d s)\n' "$SECONDS"
 printf '%s\n' "${summary[@]}"
 echo "$passed passed, $failed failed, $skipped skipped"

@@ -11,14 +11,19 @@ run_tests() {
     cargo test "${workspace[@]}" --color never --no-fail-fast "$@"
 }
 
-# Sets `marked` to the names of the tests of a stage. libtest prints a reason only when it ignores
-# a test, so this asks it for the ignored ones by name.
-find_marked() {
+# Prints "STAGE NAME" for each marked test. libtest prints a reason only when it ignores a test, so
+# this asks it for the ignored ones by name.
+list_marked() {
     local listing ignored
-    listing=$(run_tests --tests -- --list --ignored 2>/dev/null)
+    listing=$(run_tests --tests -- --list --ignored 2>/dev/null) || return
     mapfile -t ignored < <(sed -n 's/: test$//p' <<<"$listing")
-    listing=$(run_tests --tests -- --exact "${ignored[@]}" 2>/dev/null)
-    mapfile -t marked < <(sed -n "s/^test \(.*\) \.\.\. ignored, stage $1: .*/\1/p" <<<"$listing")
+    run_tests --tests -- --exact "${ignored[@]}" 2>/dev/null |
+        sed -n 's/^test \(.*\) \.\.\. ignored, stage \([^:]*\): .*/\2 \1/p'
+}
+
+# Sets `marked` to the names of the tests of a stage.
+find_marked() {
+    mapfile -t marked < <(list_marked | sed -n "s/^$1 //p")
     ((${#marked[@]} > 0)) || { echo "no test is marked for stage $1" >&2; return 1; }
 }
 
