@@ -195,13 +195,20 @@ impl Running {
             let own = config.journal_segment_bytes;
             config.journal_segment_bytes = sharing.segment_bytes.unwrap_or(own);
         }
+        let is_remote = store.is_none() && matches!(config.store, StoreKind::Remote(_));
         let store = match store {
             Some(store) => store::attach(store, &node).await?,
             None => store::open(&env, &config, &node, index).await?,
         };
         let link = sharing.map(|sharing| Link::new(&env, &node, sharing.transport));
         let peers = link.clone().map_or(peers, |link| Arc::new(link));
-        let open = open_shards(&node, &*store).await?;
+        let open = match open_shards(&node, &*store).await {
+            Err(error) if is_remote => return Err(store::explain(error)),
+            open => open?,
+        };
+        if is_remote {
+            store::check_open_shards(&node, &*store).await?;
+        }
         Ok(Self::start_services(env, node, config, (store, open), (peers, link)).await)
     }
 

@@ -1,12 +1,14 @@
-//! Makes the configured store, and keeps a volume from being used with another kind: its topics
-//! would seem to have lost all their records.
+//! Makes the configured store, and rejects one that does not belong to the volume: topics would
+//! seem to have lost their records, or offsets and producer ids would be used twice.
 
 use std::sync::Arc;
 
 use coordinator::service::cluster::{ClusterNode, StartError};
+use store_adapter::ids::LogId;
 use store_adapter::journal::{IndexStore, JournalConfig, JournalStore};
 use store_adapter::kv::{KvConfig, KvStore};
 use store_adapter::memory::MemoryStore;
+use store_adapter::remote::RECOVERY_ADVICE;
 use store_adapter::runtime::Env;
 use store_adapter::store::{LogStore, StoreError};
 use store_adapter::strict::{StrictConfig, StrictStore};
@@ -38,10 +40,61 @@ pub(super) async fn open(
             }
             (error, _) => error,
         })?;
-    if matches!(kind, StoreKind::Remote(_)) && !is_marked {
+    if let StoreKind::Remote(server) = kind
+        && !is_marked
+    {
+        // A new volume has fewer shards than a used store, so it would not open them all.
+        let whole = server.store(env.clone(), true).map_err(rejected)?;
+        let shards = whole.inspect(&node.view().cluster_id).await;
+        let logs = shards.map_err(rejected)?.into_iter().flat_map(|it| it.1);
+        check_topics(node, logs.map(|(head, _)| (head.id, head.name)).collect()).await?;
         mark(env, volume, kind).await?;
     }
     Ok(store)
+}
+
+/// Fails if the shards that are open on a server hold a partition that the volume lacks.
+pub(super) async fn check_open_shards(
+    node: &ClusterNode,
+    store: &dyn LogStore,
+) -> Result<(), BootError> {
+    let logs = store.list().await.map_err(rejected)?.into_iter();
+    check_topics(node, logs.map(|log| (log.id, log.name)).collect()).await
+}
+
+async fn check_topics(node: &ClusterNode, logs: Vec<(LogId, String)>) -> Result<(), BootError> {
+    let unknown = || {
+        let topics = &node.view().topics;
+        logs.iter().find(|(id, name)| {
+            let known = topics.by_id(id.topic).and_then(|it| it.shard(id.partition));
+            known.is_none() && !topics.is_deleted(id.topic) && !topics.is_damaged(name)
+        })
+    };
+    if unknown().is_some() && node.is_shared() {
+        // The controller may just have created it.
+        node.refresh().await;
+    }
+    unknown().map_or(Ok(()), |(id, name)| {
+        Err(BootError::Node(StartError::Store(format!(
+            "the store has partitions that this data directory lacks, such as {name}-{}, so the \
+             directory is new or outdated; {RECOVERY_ADVICE}",
+            id.partition
+        ))))
+    })
+}
+
+/// Explains why a lone broker is fenced by a store on a server.
+pub(super) fn explain(error: BootError) -> BootError {
+    match error {
+        BootError::Shard {
+            shard,
+            error: StoreError::Fenced,
+        } => BootError::Node(StartError::Store(format!(
+            "shard {shard} of the store has had a later owner than this data directory knows, so \
+             the directory is new or outdated; {RECOVERY_ADVICE}"
+        ))),
+        error => error,
+    }
 }
 
 pub(super) async fn attach(
@@ -61,7 +114,9 @@ fn new(
     must_exist: bool,
 ) -> Result<Arc<dyn LogStore>, StoreError> {
     Ok(match &config.store {
-        StoreKind::Remote(server) => Arc::new(server.store(env.clone(), must_exist)?),
+        StoreKind::Remote(server) => {
+            Arc::new(server.store(env.clone(), must_exist)?.counted_on(volume))
+        }
         StoreKind::Memory => Arc::new(MemoryStore::new()),
         StoreKind::Strict { uncertain_every } => {
             let strict = StrictConfig {

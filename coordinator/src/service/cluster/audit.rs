@@ -73,16 +73,7 @@ pub async fn audit(env: &Env, volume: &Arc<dyn Volume>, host: Arc<dyn Host>) -> 
             BrokerId(0)
         }
     };
-    let config = NodeConfig {
-        broker_id: broker,
-        listeners: Vec::new(),
-        version: String::new(),
-        shards: 1,
-        features: Levels::new(),
-        assigned: false,
-    };
-    let identity = Arc::new(AnyCluster);
-    let started = ClusterNode::start(env.clone(), Arc::clone(&over), host, identity, config).await;
+    let started = start(env, (&over, host), broker, None).await;
     let node = match started {
         Ok(node) => node,
         Err(error) => {
@@ -105,8 +96,27 @@ pub async fn audit(env: &Env, volume: &Arc<dyn Volume>, host: Arc<dyn Host>) -> 
     }
 }
 
+/// Starts a lone broker without listeners. An empty volume gets `cluster_id`.
+pub(super) async fn start(
+    env: &Env,
+    (volume, host): (&Arc<dyn Volume>, Arc<dyn Host>),
+    broker: BrokerId,
+    cluster_id: Option<&str>,
+) -> Result<ClusterNode, StartError> {
+    let config = NodeConfig {
+        broker_id: broker,
+        listeners: Vec::new(),
+        version: String::new(),
+        shards: 1,
+        features: Levels::new(),
+        assigned: false,
+    };
+    let (identity, id) = (Arc::new(AnyCluster), cluster_id.map(str::to_owned));
+    ClusterNode::start_with_id(env.clone(), Arc::clone(volume), host, identity, config, id).await
+}
+
 /// Whose volume it is; of several brokers, the first one's.
-async fn lowest_broker(volume: &Arc<dyn Volume>) -> Result<BrokerId, VolumeError> {
+pub(super) async fn lowest_broker(volume: &Arc<dyn Volume>) -> Result<BrokerId, VolumeError> {
     let dir = layout::brokers_dir();
     let names = match volume.list(&dir).await {
         Err(VolumeError::NotFound { .. }) => Vec::new(),

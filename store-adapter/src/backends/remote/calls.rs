@@ -1,10 +1,11 @@
 //! Calls to the engine: on the async workers, with a time limit, and counted.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::{Semaphore, oneshot};
 
+use super::counts::Counts;
 use super::log::{Cache, Log};
 use super::{Claim, Engine, Logs, Round, Row, Span};
 use crate::ids::{LogId, ShardId};
@@ -32,6 +33,7 @@ pub(super) struct Core {
     pub(super) logs: Registry<Log>,
     pub(super) cache: Cache,
     pub(super) calls: Requests,
+    pub(super) counts: OnceLock<Counts>,
     reads: Semaphore,
 }
 
@@ -43,6 +45,7 @@ impl Core {
             logs: Registry::default(),
             cache: Cache::default(),
             calls: Requests::default(),
+            counts: OnceLock::new(),
             reads: Semaphore::new(READS_MAX),
         }
     }
@@ -122,10 +125,15 @@ impl Core {
 
     pub(super) async fn commit(&self, round: Arc<Round>) -> Result<(), StoreError> {
         let size = bytes(round.changes.iter().flat_map(|it| &it.rows));
+        let (shard, number) = (round.claim.shard, round.number);
         self.attempt(("commit", |(): &_| size), |it| async move {
             it.commit(&round).await
         })
-        .await
+        .await?;
+        match self.counts.get() {
+            Some(counts) => counts.commit(shard, number).await,
+            None => Ok(()),
+        }
     }
 
     pub(super) async fn sweep(&self, shard: ShardId) -> Result<bool, StoreError> {

@@ -19,7 +19,10 @@ pub(crate) fn check_identity(
     let why = if format != known {
         format!("has format {format}, but this version reads only {known}; upgrade Fencepost")
     } else if owner != cluster_id {
-        format!("belongs to cluster {owner}, but this data directory to cluster {cluster_id}")
+        format!(
+            "belongs to cluster {owner}, but this data directory to cluster {cluster_id}; check \
+             the URL, or see `fencepost store recover --help` if its data directory was lost"
+        )
     } else {
         return Ok(());
     };

@@ -6,6 +6,7 @@
 //! pure code (`draft`). Memory holds each log's bounds and parts, and its newest batches (`log`).
 
 mod calls;
+mod counts;
 mod draft;
 mod engine;
 #[cfg(any(feature = "postgres", feature = "s3"))]
@@ -24,6 +25,8 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 use self::calls::Core;
+use self::counts::Counts;
+pub use self::counts::{RECOVERY_ADVICE, forget_commit_counts};
 use self::draft::Command;
 pub use self::engine::{Change, Claim, Engine, Head, Logs, Round, Row, Span};
 #[cfg(any(feature = "postgres", feature = "s3"))]
@@ -36,6 +39,7 @@ use crate::store::{
     AtomicScope, Bounds, Caps, Commit, Durability, LogInfo, LogState, LogStore, Op, Piece,
     Requests, Rewrite, Rewritten, ShardInfo, Size, StoreError, StoreFuture, StoredBatch, Wanted,
 };
+use crate::volume::Volume;
 
 const MAX_APPEND: usize = 16 << 20;
 /// A [`LogStore`] over an [`Engine`].
@@ -44,6 +48,8 @@ const MAX_APPEND: usize = 16 << 20;
 pub struct RemoteStore {
     core: Arc<Core>,
     shards: Mutex<BTreeMap<ShardId, Arc<Shard>>>,
+    /// Why these shards failed to open.
+    corrupt: Mutex<BTreeMap<ShardId, StoreError>>,
     /// Held while a shard is opened or closed.
     opening: Mutex<BTreeMap<ShardId, Arc<tokio::sync::Mutex<()>>>>,
     /// Held during a rewrite, so that nothing else changes the rows that it has read.
@@ -56,9 +62,17 @@ impl RemoteStore {
         Self {
             core: Arc::new(Core::new(env, Arc::new(engine))),
             shards: Mutex::default(),
+            corrupt: Mutex::default(),
             opening: Mutex::default(),
             sifting: tokio::sync::Mutex::default(),
         }
+    }
+
+    /// Also counts the commits on the brokers' volume. A shard then fails to open if the store or
+    /// the volume has gone back in time.
+    pub fn counted_on(self, volume: Arc<dyn Volume>) -> Self {
+        (self.core.counts).get_or_init(|| Counts::new(self.core.env.clone(), volume));
+        self
     }
 
     /// Makes every log readable without a claim, as it is now, and returns them by shard. For tools
@@ -82,7 +96,10 @@ impl RemoteStore {
 
     fn shard(&self, id: ShardId) -> Result<Arc<Shard>, StoreError> {
         let shard = self.shards.lock().get(&id).cloned();
-        shard.ok_or_else(|| shard::not_open(id))
+        shard.ok_or_else(|| {
+            let corrupt = self.corrupt.lock().get(&id).cloned();
+            corrupt.unwrap_or_else(|| shard::not_open(id))
+        })
     }
 
     fn open_shards(&self) -> Vec<Arc<Shard>> {
@@ -111,17 +128,27 @@ impl RemoteStore {
             owner,
             token: self.core.env.uuid(),
         };
-        let shard = writer::start(&self.core, claim, self.core.claim(claim).await?);
+        let claimed = self.core.claim(claim).await?;
+        if let Some(counts) = self.core.counts.get() {
+            let counted = counts.open(claim, claimed.0).await;
+            counted.inspect_err(|_| self.core.engine.release(claim))?;
+        }
+        let shard = writer::start(&self.core, claim, claimed);
         self.shards.lock().insert(id, shard);
         Ok(())
     }
 
     async fn forget(&self, id: ShardId) {
+        self.corrupt.lock().remove(&id);
         if let Ok(shard) = self.shard(id) {
             shard.close().await;
             self.shards.lock().remove(&id);
             self.core.logs.remove_shard(id);
             self.core.engine.release(shard.claim);
+            if let Some(counts) = self.core.counts.get() {
+                // A failure leaves the wider limit of a crash.
+                counts.record(id, None).await.unwrap_or_default();
+            }
         }
     }
 
@@ -164,7 +191,11 @@ impl LogStore for RemoteStore {
 
     fn open_shard(&self, shard: ShardId, owner: OwnerEpoch) -> StoreFuture<'_, ShardInfo> {
         Box::pin(async move {
-            self.open(shard, owner).await?;
+            self.open(shard, owner).await.inspect_err(|error| {
+                if matches!(error, StoreError::Corrupt { .. }) {
+                    self.corrupt.lock().insert(shard, error.clone());
+                }
+            })?;
             Ok(ShardInfo {
                 shard,
                 damaged: Vec::new(),

@@ -1,6 +1,7 @@
 //! A broker on PostgreSQL and on S3, as its operator sees it.
 
 mod postgres;
+mod recovery;
 mod s3;
 
 use std::sync::Arc;

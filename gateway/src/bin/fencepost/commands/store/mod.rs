@@ -1,4 +1,4 @@
-//! `fencepost store`: looks into the store of a broker that does not run. Changes nothing.
+//! `fencepost store`: reads the store of a stopped broker. Only `recover` changes anything.
 
 mod beside;
 mod check;
@@ -7,6 +7,7 @@ mod export;
 mod fates;
 mod holes;
 mod json;
+mod recover;
 mod scratch;
 mod shard;
 
@@ -30,6 +31,7 @@ use crate::signals::EverySignal;
 use check::Check;
 use dump::Dump;
 use export::Export;
+use recover::Recover;
 use scratch::Scratch;
 use shard::Shard;
 
@@ -72,6 +74,9 @@ enum Verb {
     /// Print the records of a topic, one JSON object per line. Reports unreadable records and exits
     /// with code 1 if there are any
     Export(Export),
+    /// Make the data directory agree with a store on a server, after the directory was lost or
+    /// either was restored or failed over. Stop all clients and brokers first. Reads every record
+    Recover(Recover),
 }
 
 /// Which part of a topic is meant.
@@ -100,9 +105,12 @@ impl Part {
 impl Store {
     /// Runs the command, until it is done or a signal comes. What was copied goes either way.
     pub(crate) async fn run(self) -> Result<String, Failure> {
-        if let Verb::Check(check) = &self.verb
-            && let Some(help) = check.help()
-        {
+        let help = match &self.verb {
+            Verb::Check(check) => check.help(),
+            Verb::Recover(recover) => recover.help(),
+            Verb::Dump(_) | Verb::Export(_) => None,
+        };
+        if let Some(help) = help {
             return help;
         }
         let mut signals = EverySignal::new()
@@ -114,7 +122,9 @@ impl Store {
         let runtime = Arc::clone(&env.runtime);
         let work = Box::pin(async move {
             // Whoever waits may have been told to end.
-            answer.send(self.read(&env, &within)).unwrap_or_default();
+            answer
+                .send(block_on(self.execute(&env, &within)))
+                .unwrap_or_default();
         });
         drop(runtime.spawn_io("store", work));
         let outcome = tokio::select! {
@@ -129,28 +139,46 @@ impl Store {
     }
 
     /// Blocks.
-    fn read(self, env: &Env, scratch: &Scratch) -> Result<String, Failure> {
+    async fn execute(self, env: &Env, scratch: &Scratch) -> Result<String, Failure> {
+        let opened = self.open(env, scratch);
+        match (self.verb.clone(), &self.url) {
+            (Verb::Check(check), _) => check.run(env, &opened.await?).await,
+            (Verb::Dump(dump), _) => dump.run(&opened.await?).await,
+            (Verb::Export(export), _) => export.run(&opened.await?).await,
+            (Verb::Recover(recover), Some(url)) if !self.live => {
+                recover.run(env, &self.data_dir, url).await
+            }
+            (Verb::Recover(_), _) => Err(Failure::Usage(
+                "recover needs --store URL, and does not take --live".to_owned(),
+            )),
+        }
+    }
+
+    async fn open(&self, env: &Env, scratch: &Scratch) -> Result<Opened, Failure> {
         let volume = PosixVolume::existing(&self.data_dir);
         let volume: Arc<dyn Volume> = Arc::new(volume.map_err(|error| failed(&error))?);
-        block_on(async {
-            let found = layouts(&volume).await.map_err(|error| failed(&error))?;
-            if found.is_empty() && self.url.is_none() {
-                let dir = self.data_dir.display();
-                return Err(Failure::Refused(format!(
-                    "no store found in {dir}; if its records are on a server, pass --store URL"
-                )));
-            }
-            refuse_running(&volume, (env, &ProcHost), self.live, &found).await?;
-            let mut opened = Opened::read(volume, &found, self.live, scratch).await?;
-            if let Some(url) = &self.url {
-                opened.shards = Shard::remote(env, &*opened.volume, url).await?;
-            }
-            match self.verb {
-                Verb::Check(check) => check.run(env, &opened).await,
-                Verb::Dump(dump) => dump.run(&opened).await,
-                Verb::Export(export) => export.run(&opened).await,
-            }
-        })
+        let found = layouts(&volume).await.map_err(|error| failed(&error))?;
+        let dir = self.data_dir.display();
+        if found.is_empty() && self.url.is_none() {
+            return Err(Failure::Refused(format!(
+                "no store found in {dir}; if its records are on a server, pass --store URL"
+            )));
+        }
+        // A database cannot be copied while it is written.
+        if found.iter().any(|(_, layout)| *layout == Layout::Kv) {
+            let instead = "stop it first: --live is not supported with layout=kv";
+            refuse_running(&volume, (env, &ProcHost), instead).await?;
+        } else if !self.live {
+            let instead = "stop it, or pass --live to accept possibly inconsistent results";
+            refuse_running(&volume, (env, &ProcHost), instead).await?;
+        }
+        let mut opened = Opened::read(volume, &found, self.live, scratch).await?;
+        if let Some(url) = &self.url {
+            let cluster = shard::cluster_id(&*opened.volume).await?;
+            let cluster = cluster.ok_or_else(|| failed(&format!("{dir} holds no cluster")))?;
+            opened.shards = Shard::remote(env, &cluster, url).await?;
+        }
+        Ok(opened)
     }
 }
 
@@ -231,23 +259,12 @@ impl Opened {
     }
 }
 
-/// Refuses a volume on which a broker runs, as far as that can be seen from here; `live`, only
-/// where a database would be copied while it is written.
+/// Refuses a volume on which a broker runs, as far as that can be seen from here.
 async fn refuse_running(
     volume: &Arc<dyn Volume>,
     (env, host): (&Env, &dyn Host),
-    live: bool,
-    shards: &[(ShardId, Layout)],
+    instead: &str,
 ) -> Result<(), Failure> {
-    let kv = shards.iter().any(|(_, layout)| *layout == Layout::Kv);
-    if live && !kv {
-        return Ok(());
-    }
-    let instead = if kv {
-        "stop it first: --live is not supported with layout=kv"
-    } else {
-        "stop it, or pass --live to accept possibly inconsistent results"
-    };
     let names = match volume.list(&brokers_dir()).await {
         Err(error) if error.is_not_found() => return Ok(()),
         names => names.map_err(|error| failed(&error))?,

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use coordinator::volume::format::{ClusterFile, decode};
+use coordinator::volume::format::{ClusterFile, Format as _, decode};
 use coordinator::volume::layout::Place;
 use gateway::config::{Config, Origin, Settings, StoreKind};
 use store_adapter::ids::{LogId, ShardId};
 use store_adapter::offline::{Finding, Layout, OfflineFile, OfflineLog, StoredShard};
 use store_adapter::remote::{Head, RemoteStore};
 use store_adapter::runtime::Env;
+use store_adapter::server::Server;
 use store_adapter::store::{LogStore as _, Piece, StoreError, StoredBatch};
 use store_adapter::volume::Volume;
 
@@ -40,31 +41,42 @@ fn offline((head, parts): (Head, Vec<Piece>)) -> OfflineLog {
     }
 }
 
+pub(super) fn server(url: &str) -> Result<Server, Failure> {
+    let mut settings = Settings::default();
+    settings.set("store", url, Origin::Flag("--store"));
+    let config = Config::new(&settings).map_err(|error| Failure::Usage(error.to_string()))?;
+    match config.store {
+        StoreKind::Remote(server) => Ok(server),
+        _ => Err(Failure::Usage(
+            "--store must be the URL of a server".to_owned(),
+        )),
+    }
+}
+
+/// `None` if the volume holds no cluster.
+pub(super) async fn cluster_id(volume: &dyn Volume) -> Result<Option<String>, Failure> {
+    let bytes = match volume
+        .read(&Place::Cluster.path(), ClusterFile::LEN_MAX)
+        .await
+    {
+        Err(error) if error.is_not_found() => return Ok(None),
+        bytes => bytes.map_err(|error| failed(&error))?,
+    };
+    let cluster = decode::<ClusterFile>(&bytes).map_err(|error| failed(&error))?;
+    Ok(Some(cluster.cluster_id))
+}
+
 impl Shard {
-    /// The shards of the store at `url`, which must belong to the cluster of `volume`.
-    pub(super) async fn remote(
-        env: &Env,
-        volume: &dyn Volume,
-        url: &str,
-    ) -> Result<Vec<Self>, Failure> {
-        let mut settings = Settings::default();
-        settings.set("store", url, Origin::Flag("--store"));
-        let config = Config::new(&settings).map_err(|error| Failure::Usage(error.to_string()))?;
-        let StoreKind::Remote(server) = config.store else {
-            return Err(Failure::Usage(
-                "--store must be the URL of a server".to_owned(),
-            ));
-        };
-        let cluster = volume.read(&Place::Cluster.path(), 1 << 20).await;
-        let cluster = decode::<ClusterFile>(&cluster.map_err(|error| failed(&error))?);
-        let cluster = cluster.map_err(|error| failed(&error))?.cluster_id;
+    /// The shards of the store at `url`, which must belong to the cluster `cluster`.
+    pub(super) async fn remote(env: &Env, cluster: &str, url: &str) -> Result<Vec<Self>, Failure> {
+        let server = server(url)?;
         let store = Arc::new(
             server
                 .store(env.clone(), true)
                 .map_err(|error| failed(&error))?,
         );
         let shards = store
-            .inspect(&cluster)
+            .inspect(cluster)
             .await
             .map_err(|error| failed(&error))?;
         let shards = shards.into_iter().map(|(id, logs)| {

@@ -1,0 +1,392 @@
+//! Makes a volume agree with a store on a server, after either was lost or has gone back in time.
+//!
+//! The store cannot be changed back, so its contents take precedence. Every step may be repeated.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::sync::Arc;
+
+use store_adapter::ids::{BrokerId, LeaderEpoch, LogId, ProducerEpoch, ProducerId, ShardId};
+use store_adapter::local::Host;
+use store_adapter::runtime::Env;
+use store_adapter::volume::Volume;
+use store_adapter::volume::owned::{Area, OwnedFiles};
+use uuid::Uuid;
+
+use super::files::Files;
+use super::files::topics::TopicFiles;
+use super::{ClusterNode, PartitionFile, Topic, TopicIndex, audit, topic_limits};
+use crate::machine::producer::Image;
+use crate::machine::producer::id_block::{BROKER_ID_MAX, LOCAL_MAX};
+use crate::service::groups::{FoundGroup, GroupFiles as _};
+use crate::service::txns::SlotFiles as _;
+use crate::volume::format::{
+    Extra, GROUP_SLOTS, GroupOffsetsFile, IdBlockFile, Manifest, PartitionEntry, ProducerSnapshot,
+    Role, SlotEntry, TxnIndexSnapshot, Writer,
+};
+use crate::volume::layout::Place;
+
+/// Producer ids that are skipped after the highest one in the store. Running producers may hold ids
+/// of which it has no batch.
+const ID_MARGIN: i64 = 1 << 30;
+
+type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
+
+#[derive(Debug)]
+struct StoredLog {
+    name: String,
+    shard: ShardId,
+    epoch: u32,
+    end: i64,
+}
+
+/// What [`recover`] must know of a store.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct StoreContents {
+    logs: BTreeMap<LogId, StoredLog>,
+    shard_epochs: BTreeMap<ShardId, u32>,
+    /// The highest local value among the producer ids of each broker.
+    ids: BTreeMap<BrokerId, i64>,
+    /// The highest epoch and transaction number of each transactional producer.
+    sessions: BTreeMap<i64, (i16, u64)>,
+}
+
+impl StoreContents {
+    /// Adds a shard that an owner with this assignment epoch can claim.
+    pub fn add_shard(&mut self, shard: ShardId, epoch: u32) {
+        self.shard_epochs.insert(shard, epoch);
+    }
+
+    /// Adds a log with its topic's name, its leader epoch and its end offset.
+    pub fn add_log(&mut self, (id, shard): (LogId, ShardId), name: &str, epoch: u32, end: i64) {
+        let name = name.to_owned();
+        let log = StoredLog {
+            name,
+            shard,
+            epoch,
+            end,
+        };
+        self.logs.insert(id, log);
+    }
+
+    /// Adds the producer of a batch. A transactional batch has `txn_seq`: its marker's, or 0.
+    pub fn add_batch(&mut self, id: ProducerId, epoch: ProducerEpoch, txn_seq: Option<u64>) {
+        if let Ok(broker @ 0..=BROKER_ID_MAX) = i32::try_from(id.0 / LOCAL_MAX - 1) {
+            let highest = self.ids.entry(BrokerId(broker)).or_default();
+            *highest = (id.0 % LOCAL_MAX).max(*highest);
+        }
+        if let Some(txn_seq) = txn_seq {
+            let seen = self.sessions.entry(id.0).or_default();
+            *seen = (seen.0.max(epoch.0), seen.1.max(txn_seq));
+        }
+    }
+
+    /// A log that the store lacks starts again at 0.
+    fn end(&self, topic: Uuid, partition: u32) -> i64 {
+        let log = self.logs.get(&LogId { topic, partition });
+        log.map_or(0, |log| log.end)
+    }
+
+    /// The topics that `known` lacks, or has with fewer partitions.
+    fn missing_topics(&self, known: &TopicIndex) -> Vec<Topic> {
+        let (mut all, mut missing) = (known.clone(), BTreeMap::new());
+        for (id, log) in self.logs.iter().rev() {
+            let old = all.by_id(id.topic).map(|it| (**it).clone());
+            if all.is_deleted(id.topic) || old.iter().any(|it| it.partitions() > id.partition) {
+                continue;
+            }
+            let mut topic = old.unwrap_or_else(|| adopted(&all, id.topic, &log.name));
+            for partition in topic.partitions()..=id.partition {
+                let log = self.logs.get(&LogId { partition, ..*id });
+                topic.shards.push(log.map_or(ShardId(0), |it| it.shard));
+            }
+            all.insert(Arc::new(topic.clone()));
+            missing.insert(topic.name.clone(), topic);
+        }
+        missing.into_values().collect()
+    }
+}
+
+/// A topic without partitions yet. Its configs are unknown, so it deletes nothing.
+fn adopted(topics: &TopicIndex, id: Uuid, name: &str) -> Topic {
+    let name = match topic_limits::check_new(topics, name, 1) {
+        Ok(()) => name.to_owned(),
+        Err(_) => format!("{name:.200}-{}", id.simple()),
+    };
+    let configs = [
+        ("cleanup.policy", "delete"),
+        ("retention.bytes", "-1"),
+        ("retention.ms", "-1"),
+    ];
+    let configs = configs.map(|(key, value)| (key.to_owned(), value.to_owned()));
+    Topic {
+        id,
+        name: name.into(),
+        shards: Vec::new(),
+        configs: configs.into(),
+    }
+}
+
+/// What [`recover`] found or changed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Recovered {
+    /// The kind of thing, such as `topic`.
+    pub kind: &'static str,
+    /// Its name.
+    pub name: String,
+    /// What happened to it.
+    pub what: String,
+}
+
+/// Changes `volume` so that brokers can serve the store without reusing a producer id or a leader
+/// epoch, and no group skips a record. An empty volume becomes the cluster `cluster_id`. Awaited in
+/// an I/O task only.
+///
+/// # Errors
+/// If a broker runs, or a file is corrupt or cannot be written.
+pub async fn recover(
+    env: &Env,
+    (volume, host): (&Arc<dyn Volume>, Arc<dyn Host>),
+    cluster_id: &str,
+    store: &StoreContents,
+) -> Outcome<Vec<Recovered>> {
+    let broker = audit::lowest_broker(volume).await?;
+    let node = audit::start(env, (volume, host), broker, Some(cluster_id)).await?;
+    let mut recovery = Recovery {
+        files: node.block_file().files,
+        owned: OwnedFiles::new(Arc::clone(volume), Arc::clone(&env.random)),
+        topics: Arc::clone(&node.view().topics),
+        store,
+        report: Vec::new(),
+    };
+    let outcome = recovery.as_broker(&node).await;
+    node.stop().await?;
+    outcome?;
+    recovery.producer_ids().await?;
+    // Last, because brokers start as soon as the volume has every topic.
+    recovery.as_controller(node.instance()).await?;
+    Ok(recovery.report)
+}
+
+struct Recovery<'a> {
+    files: Files,
+    owned: OwnedFiles,
+    /// Those that the volume had.
+    topics: Arc<TopicIndex>,
+    store: &'a StoreContents,
+    report: Vec<Recovered>,
+}
+
+impl Recovery<'_> {
+    fn note(&mut self, kind: &'static str, name: &str, what: String) {
+        let name = name.to_owned();
+        self.report.push(Recovered { kind, name, what });
+    }
+
+    async fn as_broker(&mut self, node: &ClusterNode) -> Outcome {
+        if let Some(name) = self.topics.damaged().next() {
+            return Err(format!("the files of topic {name} are corrupt; repair them first").into());
+        }
+        for topic in Arc::clone(&self.topics).iter() {
+            for partition in 0..topic.partitions() {
+                self.snapshots(node, topic, partition).await?;
+            }
+        }
+        // Groups come first: once an id is forgotten, nothing would drop its staged offsets.
+        let slots = node.txn_files();
+        let (mut changed, mut stale) = (Vec::new(), Vec::new());
+        for (slot, epoch) in node.txn_slots() {
+            let (mut file, before) = (slots.claim(slot, epoch).await?, stale.len());
+            stale.extend(file.ids.extract_if(.., |_, entry| {
+                let seen = self.store.sessions.get(&entry.pid);
+                seen.is_some_and(|(epoch, seq)| *epoch > entry.epoch || *seq > entry.txn_seq)
+            }));
+            if stale.len() > before {
+                changed.push((slot, file));
+            }
+        }
+        let stale: Vec<String> = stale.into_iter().map(|(id, _)| id).collect();
+        self.groups(node, &stale).await?;
+        for (slot, file) in changed {
+            let claim = slots.claim_of(slot).ok_or("lost a transaction slot")?;
+            let path = Place::TxnSlot(slot).path();
+            self.files.replace(&claim, &path, &file).await?;
+        }
+        for id in stale {
+            let what = "forgotten, because the store has later transactions of it";
+            self.note("transactional-id", &id, what.to_owned());
+        }
+        Ok(())
+    }
+
+    /// Empties the snapshots that describe records which the store has lost.
+    async fn snapshots(&mut self, node: &ClusterNode, topic: &Topic, partition: u32) -> Outcome {
+        let (log, end) = (
+            LogId {
+                topic: topic.id,
+                partition,
+            },
+            self.store.end(topic.id, partition),
+        );
+        let found = node.read_partition(log).await?;
+        let covered = found.producer_state.and_then(|it| it.log_end_offset);
+        let known = covered.max(found.manifest.map(|it| it.high_watermark));
+        let Some(known) = known.filter(|known| *known > end) else {
+            return Ok(());
+        };
+        let writer = Writer {
+            leader_epoch: LeaderEpoch(0),
+            topic_id: topic.id,
+        };
+        for file in [
+            PartitionFile::TxnIndex(TxnIndexSnapshot::of(&Image::default(), writer)),
+            PartitionFile::ProducerState(ProducerSnapshot::of(&Image::default(), writer)),
+            PartitionFile::Manifest(Manifest {
+                epoch: 0,
+                high_watermark: end,
+                log_start_offset: 0,
+                topic_id: None,
+                extra: Extra::new(),
+            }),
+        ] {
+            node.write_partition(log, file).await?;
+        }
+        let what = format!("ends at offset {end}, but had reached at least {known}");
+        self.note("partition", &format!("{}-{partition}", topic.name), what);
+        Ok(())
+    }
+
+    async fn groups(&mut self, node: &ClusterNode, stale: &[String]) -> Outcome {
+        let files = node.group_files();
+        for (slot, epoch) in node.group_slots() {
+            files.claim(slot, epoch).await?;
+        }
+        for found in files.list().await? {
+            let slot = found.slot(GROUP_SLOTS);
+            let group = match found {
+                FoundGroup::Named(group) => Some(group),
+                FoundGroup::Hashed { name, .. } => files.identify(slot, &name).await?,
+            };
+            let Some(group) = group else { continue };
+            let Some(old) = files.read(slot, &group).await? else {
+                continue;
+            };
+            let mut file = old.clone();
+            (file.staged).retain(|txn| !stale.contains(&txn.transactional_id));
+            for what in self.rewind(&mut file) {
+                self.note("group", &group, what);
+            }
+            if file != old {
+                files.replace(slot, &group, file).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Moves committed and staged offsets that lie after the end of their log back to it.
+    fn rewind(&self, file: &mut GroupOffsetsFile) -> Vec<String> {
+        let end_of = |key: &str| {
+            let (name, partition) = key.rsplit_once('/')?;
+            let id = self.topics.get(name)?.id;
+            let is_same = file.topic_ids.get(name).is_none_or(|it| *it == id);
+            let end = self.store.end(id, partition.parse().ok()?);
+            is_same.then(|| (format!("{name}-{partition}"), end))
+        };
+        let mut moved = Vec::new();
+        let mut rewind = |key: &str, offset: &mut i64| {
+            let past = end_of(key).filter(|(_, end)| *offset > *end);
+            past.map(|(partition, end)| {
+                moved.push(format!(
+                    "moved from offset {offset} to {end} in {partition}"
+                ));
+                *offset = end;
+            })
+        };
+        for (key, offset) in file.offsets.iter_mut().flatten() {
+            if rewind(key, offset).is_some() {
+                file.leader_epoch.remove(key);
+            }
+        }
+        for (key, staged) in file.staged.iter_mut().flat_map(|txn| &mut txn.offsets) {
+            if rewind(key, &mut staged.offset).is_some() {
+                staged.leader_epoch = None;
+            }
+        }
+        moved
+    }
+
+    async fn producer_ids(&mut self) -> Outcome {
+        for (&broker, &highest) in &self.store.ids {
+            let claim = self.owned.claim_next(Area::Broker(broker), broker, None);
+            let (claim, path) = (claim.await?, Place::ProducerIds(broker).path());
+            let old: IdBlockFile = self.files.read(&claim, &path).await?.unwrap_or_default();
+            if old.next_block <= highest {
+                let next_block = highest + ID_MARGIN;
+                let file = IdBlockFile { next_block, ..old };
+                self.files.replace(&claim, &path, &file).await?;
+                let what = "issues producer ids above those in the store".to_owned();
+                self.note("broker", &broker.0.to_string(), what);
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the missing topics, and raises every epoch above those of the volume and the store.
+    async fn as_controller(&mut self, instance: u64) -> Outcome {
+        let broker = self.files.broker;
+        let claim = (self.owned).claim_next(Area::Controller, broker, Some(instance));
+        let mut files = TopicFiles::new(self.files.clone(), claim.await?);
+        files.find_dirs().await?;
+        let mut topics = (*self.topics).clone();
+        for topic in self.store.missing_topics(&self.topics) {
+            let count = topic.partitions();
+            let what = if self.topics.by_id(topic.id).is_some() {
+                files.replace_shards(&topic.name, &topic.shards).await?;
+                format!("grown to {count} partitions")
+            } else {
+                files.create(&topic).await?;
+                format!("added with retention off (partitions: {count})")
+            };
+            self.note("topic", &topic.name, what);
+            topics.insert(Arc::new(topic));
+        }
+        let file = files.read_assignment().await?;
+        let mut file = file.ok_or("assignment.json is missing or corrupt")?;
+        let old = file.partitions.drain(..);
+        let old: BTreeMap<_, _> = old.map(|it| ((it.topic, it.partition), it.epoch)).collect();
+        for topic in topics.iter() {
+            for partition in 0..topic.partitions() {
+                let (name, topic) = (topic.name.to_string(), topic.id);
+                let stored = self.store.logs.get(&LogId { topic, partition });
+                let assigned = old.get(&(name.clone(), partition)).copied();
+                file.partitions.push(PartitionEntry {
+                    topic: name,
+                    partition,
+                    broker,
+                    epoch: assigned.max(stored.map(|it| it.epoch)).unwrap_or(0) + 1,
+                    role: Role::Leader,
+                    extra: Extra::new(),
+                });
+            }
+        }
+        let stored = &self.store.shard_epochs;
+        let count = stored.last_key_value().map_or(0, |(shard, _)| shard.0 + 1);
+        for slot in (0..count).skip(file.shards.len()) {
+            let (epoch, extra) = (0, Extra::new());
+            file.shards.push(SlotEntry {
+                slot,
+                broker,
+                epoch,
+                extra,
+            });
+        }
+        for shard in &mut file.shards {
+            let stored = stored.get(&ShardId(shard.slot)).copied();
+            shard.epoch = stored.unwrap_or(0).max(shard.epoch + 1);
+        }
+        file.assignment_version += 1;
+        Ok(files.write_assignment(&file).await?)
+    }
+}

@@ -1,0 +1,177 @@
+//! `fencepost store recover`.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use clap::Args;
+use coordinator::service::cluster::{StoreContents, recover};
+use serde::Serialize;
+use store_adapter::batch::BatchHeader;
+use store_adapter::control::EndTxnMarker;
+use store_adapter::ids::{OwnerEpoch, ProducerId, ShardId};
+use store_adapter::local::ProcHost;
+use store_adapter::offline::{OfflineLog, layouts};
+use store_adapter::remote::forget_commit_counts;
+use store_adapter::runtime::Env;
+use store_adapter::store::{LogStore, StoreError};
+use store_adapter::volume::{MemoryVolume, Overlay, PosixVolume, Volume};
+
+use super::shard::{Shard, cluster_id, server};
+use super::{failed, named, refuse_running};
+use crate::output::{Failure, Format, Row, help, render};
+
+#[derive(Debug, Clone, Args)]
+pub(super) struct Recover {
+    /// ID of the store's cluster, if the data directory is empty
+    #[arg(long, value_name = "ID")]
+    cluster_id: Option<String>,
+    /// Make the changes, and accept any loss. Without it, they are only listed
+    #[arg(long)]
+    execute: bool,
+    /// Output format
+    #[arg(long, value_enum, default_value_t)]
+    format: Format,
+}
+
+#[derive(Debug, Default, Serialize)]
+struct Change {
+    kind: &'static str,
+    name: String,
+    what: String,
+}
+
+impl Row for Change {
+    const HEADINGS: &'static [&'static str] = &["KIND", "NAME", "WHAT"];
+
+    fn cells(&self) -> Vec<String> {
+        vec![self.kind.to_owned(), self.name.clone(), self.what.clone()]
+    }
+}
+
+impl Recover {
+    pub(super) fn help(&self) -> Option<Result<String, Failure>> {
+        (self.format == Format::Help).then(help::<Change>)
+    }
+
+    pub(super) async fn run(&self, env: &Env, dir: &Path, url: &str) -> Result<String, Failure> {
+        let existing: Arc<dyn Volume> = if dir.exists() {
+            Arc::new(PosixVolume::existing(dir).map_err(|error| failed(&error))?)
+        } else {
+            Arc::new(MemoryVolume::new())
+        };
+        let embedded = layouts(&existing).await.map_err(|error| failed(&error))?;
+        if !embedded.is_empty() {
+            return Err(failed(&"this data directory keeps its records itself"));
+        }
+        refuse_running(&existing, (env, &ProcHost), "stop it first").await?;
+        let cluster = self.cluster(cluster_id(&*existing).await?)?;
+        let shards = Shard::remote(env, &cluster, url).await?;
+        let (mut contents, mut open) = (StoreContents::default(), Vec::new());
+        for shard in &shards {
+            for log in shard.logs() {
+                open.extend(scan(shard, log, &mut contents).await?);
+            }
+        }
+        // Also before the real run, so that a corrupt file stops it before anything has changed.
+        let trial: Arc<dyn Volume> = Arc::new(Overlay::new(existing));
+        let run = async |volume, contents: &StoreContents| {
+            let changes = recover(env, (&volume, Arc::new(ProcHost)), &cluster, contents);
+            changes.await.map_err(|error| failed(&error))
+        };
+        let mut changes = run(trial, &contents).await?;
+        if self.execute {
+            let store = server(url)?.store(env.clone(), true);
+            let store = store.map_err(|error| failed(&error))?;
+            for shard in shards.iter().map(Shard::id) {
+                let epoch = claim(&store, shard).await.map_err(|error| failed(&error))?;
+                contents.add_shard(shard, epoch);
+            }
+            let volume = Arc::new(PosixVolume::open(dir).map_err(|error| failed(&error))?);
+            changes = run(volume.clone(), &contents).await?;
+            let forgotten = forget_commit_counts(&*volume).await;
+            forgotten.map_err(|error| failed(&error))?;
+        }
+        let changes = changes.into_iter().map(|it| Change {
+            kind: it.kind,
+            name: it.name,
+            what: it.what,
+        });
+        let mut text = render(&changes.chain(open).collect::<Vec<_>>(), self.format)?;
+        if matches!(self.format, Format::Table | Format::Wide) {
+            text.push_str(if self.execute {
+                "Raised every leader epoch. Start the brokers.\n"
+            } else {
+                "Nothing was changed. Pass --execute to accept the store as it is.\n"
+            });
+        }
+        Ok(text)
+    }
+
+    fn cluster(&self, found: Option<String>) -> Result<String, Failure> {
+        match (found, &self.cluster_id) {
+            (Some(found), Some(given)) if found != *given => Err(Failure::Usage(format!(
+                "the data directory belongs to cluster {found}, not to {given}; use an empty one"
+            ))),
+            (found, given) => found.or(given.clone()).ok_or_else(|| {
+                let why = "the data directory holds no cluster; pass the store's --cluster-id";
+                Failure::Usage(why.to_owned())
+            }),
+        }
+    }
+}
+
+/// Fences the shard's last owner, whose epoch is unknown. Returns an epoch that is higher.
+async fn claim(store: &dyn LogStore, shard: ShardId) -> Result<u32, StoreError> {
+    let mut owner = OwnerEpoch::default();
+    loop {
+        let higher = owner.assignment.checked_mul(2).ok_or(StoreError::Fenced)?;
+        owner.assignment = higher.max(2);
+        match store.open_shard(shard, owner).await {
+            Err(StoreError::Fenced) => {}
+            Err(error) => return Err(error),
+            Ok(_) => return store.close_shard(shard).await.map(|()| owner.assignment),
+        }
+    }
+}
+
+/// Reads a whole log into `contents`, and returns its open transactions.
+async fn scan(
+    shard: &Shard,
+    log: &OfflineLog,
+    contents: &mut StoreContents,
+) -> Result<Vec<Change>, Failure> {
+    let (epoch, end) = (log.epoch.map_or(0, |it| it.0), log.bounds.end);
+    contents.add_log((log.id, shard.id()), &log.name, epoch, end);
+    let (mut open, mut next) = (BTreeMap::new(), log.bounds.start);
+    while next < end {
+        let unread = |why: &dyn std::fmt::Display| {
+            Failure::Refused(format!(
+                "failed to read {} at offset {next}: {why}",
+                named(log)
+            ))
+        };
+        let batches = shard.batches(log.id, next).await;
+        let batches = batches.map_err(|error| unread(&error))?;
+        for batch in &batches {
+            let header = BatchHeader::read(&batch.bytes).map_err(|error| unread(&error))?;
+            let (id, marker) = (header.producer_id, EndTxnMarker::read(&batch.bytes));
+            let txn_seq = marker.and_then(|it| it.txn_seq).unwrap_or(0);
+            let txn_seq = header.is_transactional().then_some(txn_seq);
+            contents.add_batch(id, header.producer_epoch, txn_seq);
+            if marker.is_some() {
+                open.remove(&id);
+            } else if header.is_transactional() && header.records_count > 0 {
+                open.entry(id).or_insert(header.base_offset);
+            }
+        }
+        let last = batches.last().ok_or_else(|| unread(&"no batch found"))?;
+        next = last.last_offset + 1;
+    }
+    let unknown = |(id, offset): (ProducerId, i64)| Change {
+        kind: "transaction",
+        name: format!("{}-{}", log.name, log.id.partition),
+        what: format!("outcome unknown: producer {}, start offset {offset}", id.0),
+    };
+    Ok(open.into_iter().map(unknown).collect())
+}

@@ -1,0 +1,360 @@
+//! Counts each shard's commits on the volume too, to notice that the store or the volume has gone
+//! back in time (`docs/decisions/0028-commits-are-counted-on-the-volume.md`).
+//!
+//! Each owner overwrites a file of its own, so a fenced one cannot lower its successor's count.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use serde::Deserialize;
+use tokio::sync::{mpsc, oneshot};
+
+use super::Claim;
+use crate::ids::{OwnerEpoch, ShardId};
+use crate::journal::{owned_error, volume_error};
+use crate::runtime::{Env, Told};
+use crate::store::StoreError;
+use crate::volume::owned::{Area, OwnedError, OwnedFiles};
+use crate::volume::sum::{check_sum, with_sum};
+use crate::volume::{Volume, VolumeError, VolumeFile, VolumePath};
+
+/// Commits between two syncs of the file.
+const SYNC_EVERY: i64 = 256;
+const FILE_MAX: u64 = 4096;
+/// What an operator does about a store and a volume that disagree.
+pub const RECOVERY_ADVICE: &str = "restore both from the same moment, or stop all brokers and run \
+                                   `fencepost store recover`";
+
+/// The range in which the number of the shard's last commit must lie.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+struct Count {
+    acknowledged: i64,
+    limit: i64,
+}
+
+impl Count {
+    /// One more commit may be in flight.
+    fn new(acknowledged: i64, is_closed: bool) -> Self {
+        let limit = acknowledged + 1 + if is_closed { 0 } else { SYNC_EVERY };
+        Self {
+            acknowledged,
+            limit,
+        }
+    }
+
+    /// Always of the same length, so that it can be overwritten in place.
+    fn encode(self) -> Bytes {
+        let (acknowledged, limit) = (self.acknowledged, self.limit);
+        with_sum(format!(r#"{{"acknowledged":{acknowledged:19},"limit":{limit:19}}}"#).as_bytes())
+    }
+
+    fn disagreement(self, stored: i64) -> Option<String> {
+        let counted = self.acknowledged;
+        let what = if stored < counted {
+            "the store has lost acknowledged writes, for example in a failover or a restore"
+        } else if stored > self.limit {
+            "the data directory is older than the store"
+        } else {
+            return None;
+        };
+        Some(format!(
+            "{what}: the store ends at commit {stored}, and the data directory at commit \
+             {counted}; {RECOVERY_ADVICE}"
+        ))
+    }
+}
+
+type Reply = oneshot::Sender<Result<(), StoreError>>;
+/// A commit's number, or `None` when the shard closes.
+type Update = (Option<i64>, Reply);
+
+/// The files of the open shards, each with a thread that writes it.
+#[derive(Debug)]
+pub(super) struct Counts {
+    env: Env,
+    volume: Arc<dyn Volume>,
+    writers: Mutex<BTreeMap<ShardId, mpsc::UnboundedSender<Update>>>,
+    warned: Mutex<Told>,
+}
+
+fn root() -> VolumePath {
+    VolumePath::root().join("__store").join("commits")
+}
+
+/// Forgets the counts, so that brokers accept the store as it is. No broker may run. Awaited in an
+/// I/O task only.
+pub async fn forget_commit_counts(volume: &dyn Volume) -> Result<(), VolumeError> {
+    let shards = match volume.list(&root()).await {
+        Err(error) if error.is_not_found() => return Ok(()),
+        shards => shards?,
+    };
+    for dir in shards.iter().filter(|it| it.is_dir) {
+        let dir = root().join(&dir.name);
+        for file in volume.list(&dir).await? {
+            volume.remove(&dir.join(&file.name)).await?;
+        }
+        volume.sync_dir(&dir).await?;
+    }
+    Ok(())
+}
+
+impl Counts {
+    pub(super) fn new(env: Env, volume: Arc<dyn Volume>) -> Self {
+        Self {
+            env,
+            volume,
+            writers: Mutex::default(),
+            warned: Mutex::default(),
+        }
+    }
+
+    /// Checks the number of the last commit that a claim found, and counts on from there.
+    pub(super) async fn open(&self, claim: Claim, stored: i64) -> Result<(), StoreError> {
+        let owned = OwnedFiles::new(Arc::clone(&self.volume), Arc::clone(&self.env.random));
+        let ((opened, outcome), (writer, updates)) =
+            (oneshot::channel(), mpsc::unbounded_channel());
+        let task = async move {
+            let file = take_over(&owned, claim, stored).await;
+            drop(opened.send(file.as_ref().map(drop).map_err(Clone::clone)));
+            if let Ok(file) = file {
+                keep(&*file, stored, updates).await;
+            }
+        };
+        drop(self.env.runtime.spawn_io("commit-count", Box::pin(task)));
+        outcome.await.map_err(|_| stopped())??;
+        self.writers.lock().insert(claim.shard, writer);
+        Ok(())
+    }
+
+    /// Counts a commit that the store has applied. A failure is `Uncertain`, so that the commit is
+    /// retried and not acknowledged.
+    pub(super) async fn commit(&self, shard: ShardId, number: i64) -> Result<(), StoreError> {
+        self.record(shard, Some(number)).await.map_err(|error| {
+            if self.warned.lock().is_due(self.env.clock.monotonic()) {
+                let shard = shard.0;
+                tracing::warn!(shard, %error, "failed to count a commit in the data directory");
+            }
+            StoreError::Uncertain { fenced: false }
+        })
+    }
+
+    /// Counts a commit, or with `None` notes that the shard has closed.
+    pub(super) async fn record(
+        &self,
+        shard: ShardId,
+        commit: Option<i64>,
+    ) -> Result<(), StoreError> {
+        let (reply, outcome) = oneshot::channel();
+        if let Some(writer) = self.writers.lock().get(&shard) {
+            drop(writer.send((commit, reply)));
+        }
+        outcome.await.map_err(|_| stopped())?
+    }
+}
+
+fn stopped() -> StoreError {
+    StoreError::Unavailable("the thread that counts commits has stopped".to_owned())
+}
+
+async fn keep(file: &dyn VolumeFile, stored: i64, mut updates: mpsc::UnboundedReceiver<Update>) {
+    let (mut last, mut synced) = (stored, stored);
+    while let Some((commit, reply)) = updates.recv().await {
+        last = commit.unwrap_or(last);
+        let is_closed = commit.is_none();
+        let write = async {
+            let count = Count::new(last, is_closed);
+            file.write_at(0, &[count.encode()]).await?;
+            if is_closed || last - synced >= SYNC_EVERY {
+                file.sync_data().await?;
+                synced = last;
+            }
+            Ok(())
+        };
+        drop(reply.send(write.await.map_err(|error| volume_error(&error))));
+        if is_closed {
+            return;
+        }
+    }
+}
+
+/// `None` if the file is gone, or its owner has not filled it.
+async fn read(volume: &dyn Volume, path: &VolumePath) -> Result<Option<Count>, StoreError> {
+    // The first read may overlap the last write of a fenced owner.
+    for _ in 0..2 {
+        let bytes = match volume.read(path, FILE_MAX).await {
+            Err(error) if error.is_not_found() => return Ok(None),
+            bytes => bytes.map_err(|error| volume_error(&error))?,
+        };
+        if bytes.iter().all(|byte| *byte == 0) {
+            return Ok(None);
+        }
+        if let (Ok(()), Ok(count)) = (check_sum(&bytes), serde_json::from_slice(&bytes)) {
+            return Ok(Some(count));
+        }
+    }
+    Err(StoreError::Corrupt {
+        path: path.to_string(),
+        why: "the file is corrupt; remove it, unless the store may have lost writes".to_owned(),
+    })
+}
+
+/// The newest count. Its limit is lifted if a release that keeps no count may have owned the shard
+/// since.
+async fn newest(
+    owned: &OwnedFiles,
+    claim: Claim,
+    files: &BTreeMap<OwnerEpoch, VolumePath>,
+) -> Result<Option<Count>, StoreError> {
+    for (writer, path) in files.iter().rev() {
+        let Some(mut count) = read(&**owned.volume(), path).await? else {
+            continue;
+        };
+        if *writer > claim.owner {
+            return Err(StoreError::Fenced);
+        }
+        let was_last = match owned.present_owner(Area::Shard(claim.shard)).await {
+            Ok(owner) => owner.is_none_or(|it| it.epoch <= *writer),
+            Err(OwnedError::Damaged { .. }) => false,
+            Err(error) => return Err(owned_error(&error)),
+        };
+        if !was_last || claim.owner.assignment - writer.assignment > 1 {
+            count.limit = i64::MAX;
+        }
+        return Ok(Some(count));
+    }
+    Ok(None)
+}
+
+/// Replaces the files of earlier owners with this owner's. After a disagreement it gets the old
+/// count, so that the next owner finds the disagreement too.
+async fn take_over(
+    owned: &OwnedFiles,
+    claim: Claim,
+    stored: i64,
+) -> Result<Arc<dyn VolumeFile>, StoreError> {
+    let (volume, failed) = (owned.volume(), |error| volume_error(&error));
+    let dir = root().join(&format!("shard-{}", claim.shard.0));
+    let own = dir.join(&format!("{}.json", claim.owner));
+    volume.create_dir_all(&dir).await.map_err(failed)?;
+    // First, because only a listing after a create is current.
+    let file = match volume.create_new(&own).await {
+        Err(VolumeError::AlreadyExists { .. }) => volume.open_write(&own).await,
+        file => file,
+    };
+    let (file, names) = (file.map_err(failed)?, volume.list(&dir).await);
+    let files = names.map_err(failed)?.into_iter().filter_map(|it| {
+        let writer = it.name.strip_suffix(".json")?.parse().ok()?;
+        Some((writer, dir.join(&it.name)))
+    });
+    let files = files.collect();
+    let found = newest(owned, claim, &files).await?;
+    let rejected = found.and_then(|count| Some((count, count.disagreement(stored)?)));
+    let count = rejected.as_ref().map(|it| it.0);
+    let count = count.unwrap_or(Count::new(stored, false));
+    file.write_at(0, &[count.encode()]).await.map_err(failed)?;
+    file.sync_data().await.map_err(failed)?;
+    volume.sync_dir(&dir).await.map_err(failed)?;
+    for (_, path) in files.range(..claim.owner) {
+        // One that stays is ignored, and the next owner tries again.
+        volume.remove(path).await.unwrap_or_default();
+    }
+    match rejected {
+        None => Ok(file),
+        Some((_, why)) => Err(StoreError::Corrupt {
+            path: format!("shard {}", claim.shard.0),
+            why,
+        }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::ids::BrokerId;
+    use crate::volume::MemoryVolume;
+    use crate::volume::owned::PresentOwner;
+
+    const SHARD: ShardId = ShardId(0);
+
+    async fn open(volume: &Arc<dyn Volume>, owner: &str, stored: i64) -> Result<Counts, String> {
+        let claim = Claim {
+            shard: SHARD,
+            owner: owner.parse().unwrap(),
+            token: Uuid::nil(),
+        };
+        let counts = Counts::new(Env::real(), Arc::clone(volume));
+        let opened = counts.open(claim, stored).await;
+        opened.map(|()| counts).map_err(|error| error.to_string())
+    }
+
+    /// A volume on which owner 1.1 has counted commit 10.
+    async fn counted(is_closed: bool) -> Arc<dyn Volume> {
+        let volume: Arc<dyn Volume> = Arc::new(MemoryVolume::new());
+        let counts = open(&volume, "1.1", 9).await.unwrap();
+        counts.record(SHARD, Some(10)).await.unwrap();
+        if is_closed {
+            counts.record(SHARD, None).await.unwrap();
+        }
+        volume
+    }
+
+    #[tokio::test]
+    async fn the_store_must_lie_between_the_count_and_its_limit() {
+        for (is_closed, owner, stored, error) in [
+            (false, "1.2", 9, Some("lost acknowledged writes")),
+            (false, "5.1", 9, Some("lost acknowledged writes")),
+            (false, "1.2", 10, None),
+            (false, "1.2", 267, None),
+            (false, "1.2", 268, Some("older than the store")),
+            (true, "2.1", 11, None),
+            (true, "2.1", 12, Some("older than the store")),
+            // The owner in between may have been of a release that keeps no count.
+            (true, "3.1", 12, None),
+        ] {
+            let found = open(&counted(is_closed).await, owner, stored).await.err();
+            assert_eq!(found.is_some(), error.is_some(), "{stored}: {found:?}");
+            assert!(found.zip(error).is_none_or(|(it, part)| it.contains(part)));
+        }
+    }
+
+    #[tokio::test]
+    async fn a_disagreement_survives_takeovers_until_it_is_forgotten() {
+        for stored in [9, 12] {
+            let volume = counted(true).await;
+            for owner in ["1.2", "2.1", "3.1", "4.1"] {
+                assert!(open(&volume, owner, stored).await.is_err(), "{owner}");
+            }
+            forget_commit_counts(&*volume).await.unwrap();
+            open(&volume, "5.1", stored).await.unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn a_rollback_to_a_release_without_counts_is_no_disagreement() {
+        let volume = counted(true).await;
+        let older = PresentOwner {
+            epoch: "1.2".parse().unwrap(),
+            broker: BrokerId(0),
+            instance: 2,
+        };
+        let owned = OwnedFiles::new(Arc::clone(&volume), Env::real().random);
+        owned.take_over(Area::Shard(SHARD), older).await.unwrap();
+        open(&volume, "1.3", 5000).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_replaced_owner_neither_lowers_the_count_nor_reports_a_loss() {
+        let volume = counted(false).await;
+        let old = open(&volume, "2.1", 10).await.unwrap();
+        let new = open(&volume, "4.1", 11).await.unwrap();
+        new.record(SHARD, Some(12)).await.unwrap();
+        old.record(SHARD, Some(11)).await.unwrap();
+        let late = open(&volume, "3.1", 11).await.err();
+        assert_eq!(late, Some(StoreError::Fenced.to_string()));
+        assert!(open(&volume, "5.1", 11).await.is_err());
+    }
+}
