@@ -93,7 +93,13 @@ async fn a_stopped_store_is_checked_dumped_and_exported_and_not_changed() {
                 .success()
         );
     }
+    let live = store(&data_dir, &["check", "--live"]);
+    assert!(text(&live.stdout).contains("checks no other files"));
     gateway.stop().unwrap();
+    let no_topic = store(&data_dir, &["dump", "--partition", "9"]);
+    assert_eq!(no_topic.status.code(), Some(2));
+    let other_store = store(&data_dir, &["check", "--store", "memory:"]);
+    assert!(text(&other_store.stderr).contains("omit --store"));
     let before = tree(&data_dir);
     let checked = store(&data_dir, &["check", "--deep"]);
     assert!(checked.status.success(), "{}", text(&checked.stderr));

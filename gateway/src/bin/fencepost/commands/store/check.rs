@@ -103,7 +103,11 @@ impl Check {
                     ", every byte read\n"
                 });
                 if outcome.findings.is_empty() {
-                    text.push_str("no problems found\n");
+                    text.push_str(if opened.live {
+                        "no problems found in the store; --live checks no other files\n"
+                    } else {
+                        "no problems found\n"
+                    });
                 }
                 for one in &outcome.findings {
                     // Writing to a string does not fail.

@@ -83,13 +83,13 @@ enum Verb {
 #[derive(Debug, Clone, Args)]
 struct Part {
     /// Read only this partition
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", requires = "topic")]
     partition: Option<u32>,
     /// First offset to read [default: the log start offset]
-    #[arg(long, value_name = "OFFSET")]
+    #[arg(long, value_name = "OFFSET", requires = "topic")]
     from: Option<i64>,
     /// Stop before this offset [default: the log end offset]
-    #[arg(long, value_name = "OFFSET")]
+    #[arg(long, value_name = "OFFSET", requires = "topic")]
     upto: Option<i64>,
 }
 
@@ -162,6 +162,11 @@ impl Store {
         if found.is_empty() && self.url.is_none() {
             return Err(Failure::Refused(format!(
                 "no store found in {dir}; if its records are on a server, pass --store URL"
+            )));
+        }
+        if !found.is_empty() && self.url.is_some() {
+            return Err(Failure::Refused(format!(
+                "{dir} keeps its records itself; omit --store"
             )));
         }
         // A database cannot be copied while it is written.
