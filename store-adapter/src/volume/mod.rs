@@ -125,6 +125,15 @@ pub struct Space {
 pub trait Volume: Send + Sync + Debug + 'static {
     /// Creates a file exclusively (`O_EXCL`) and opens it for reading and writing.
     fn create_new<'a>(&'a self, path: &'a VolumePath) -> VolumeFuture<'a, Arc<dyn VolumeFile>>;
+    /// Like [`Volume::create_new`], for a file that only its owner may read and write. A volume
+    /// with permissions should override it, so that the file is private from its creation.
+    fn create_private<'a>(&'a self, path: &'a VolumePath) -> VolumeFuture<'a, Arc<dyn VolumeFile>> {
+        Box::pin(async move {
+            let file = self.create_new(path).await?;
+            file.make_private().await?;
+            Ok(file)
+        })
+    }
     /// Opens an existing file for reading.
     fn open<'a>(&'a self, path: &'a VolumePath) -> VolumeFuture<'a, Arc<dyn VolumeFile>>;
     /// Opens an existing file for reading and writing.
@@ -180,7 +189,8 @@ pub trait VolumeFile: Send + Sync + Debug {
     fn occupy(&self, len: u64) -> VolumeFuture<'_, ()> {
         self.allocate(len)
     }
-    /// Allows only the file's owner to read and write it, where the volume has permissions.
+    /// Allows only the file's owner to read and write it, where the volume has permissions. A
+    /// descriptor that is already open keeps its access, so prefer [`Volume::create_private`].
     fn make_private(&self) -> VolumeFuture<'_, ()> {
         Box::pin(std::future::ready(Ok(())))
     }

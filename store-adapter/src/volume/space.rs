@@ -327,6 +327,9 @@ impl Volume for Watched {
     fn create_new<'a>(&'a self, path: &'a VolumePath) -> VolumeFuture<'a, Arc<dyn VolumeFile>> {
         self.0.open(self.inner().create_new(path))
     }
+    fn create_private<'a>(&'a self, path: &'a VolumePath) -> VolumeFuture<'a, Arc<dyn VolumeFile>> {
+        self.0.open(self.inner().create_private(path))
+    }
     fn open<'a>(&'a self, path: &'a VolumePath) -> VolumeFuture<'a, Arc<dyn VolumeFile>> {
         self.inner().open(path)
     }

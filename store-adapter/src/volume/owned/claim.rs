@@ -118,8 +118,20 @@ impl Claim {
     /// # Errors
     /// `Stale`: the area has another owner. `NotApplied`: nothing happened.
     pub async fn begin(&self) -> Result<Draft, OwnedError> {
+        self.draft(false).await
+    }
+
+    /// Like [`Claim::begin`], for a file that only its owner may read.
+    ///
+    /// # Errors
+    /// As for [`Claim::begin`].
+    pub async fn begin_private(&self) -> Result<Draft, OwnedError> {
+        self.draft(true).await
+    }
+
+    async fn draft(&self, is_private: bool) -> Result<Draft, OwnedError> {
         self.remove_leftover().await?;
-        let (ticket, file) = self.new_ticket().await?;
+        let (ticket, file) = self.new_ticket(is_private).await?;
         match self.check().await {
             Ok(()) => Ok(Draft { ticket, file }),
             Err(error) => {
@@ -167,7 +179,7 @@ impl Claim {
     /// As [`Claim::replace`].
     pub async fn put(&self, target: &VolumePath, bytes: Bytes) -> Result<(), OwnedError> {
         self.remove_leftover().await?;
-        let (ticket, file) = self.new_ticket().await?;
+        let (ticket, file) = self.new_ticket(false).await?;
         if let Err(error) = self.fill(&file, bytes).await {
             self.discard(&ticket).await;
             return Err(error);
@@ -380,13 +392,21 @@ impl Claim {
 
     /// Makes a ticket. Its name is never used again: a rename of an earlier ticket that a file
     /// server still holds back must not find it.
-    pub(super) async fn new_ticket(&self) -> Result<(Ticket, Arc<dyn VolumeFile>), OwnedError> {
+    pub(super) async fn new_ticket(
+        &self,
+        is_private: bool,
+    ) -> Result<(Ticket, Arc<dyn VolumeFile>), OwnedError> {
         let mut tries = 0;
         loop {
             let name = self.ticket_name();
             let path = self.area.dir().join(&name);
             let ticket = Ticket { name, path };
-            match self.volume().create_new(&ticket.path).await {
+            let created = if is_private {
+                self.volume().create_private(&ticket.path).await
+            } else {
+                self.volume().create_new(&ticket.path).await
+            };
+            match created {
                 Ok(file) => return Ok((ticket, file)),
                 Err(VolumeError::AlreadyExists { .. }) if tries < NONCE_TRIES => tries += 1,
                 Err(error) => {

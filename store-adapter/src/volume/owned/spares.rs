@@ -59,7 +59,7 @@ impl Claim {
                 Ok(None) | Err(_) => self.discard(&spare).await,
             }
         }
-        self.new_ticket().await
+        self.new_ticket(false).await
     }
 
     /// Makes the ticket the target, durably. Returns whether its name now holds the replaced file.

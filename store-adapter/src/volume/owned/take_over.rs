@@ -101,7 +101,7 @@ impl OwnedFiles {
     /// Steps 2 to 6. The claim exists.
     async fn take(&self, area: Area, owner: PresentOwner) -> Result<Claim, OwnedError> {
         let claim = Claim::new(self.clone(), area, owner);
-        let (ticket, file) = claim.new_ticket().await?;
+        let (ticket, file) = claim.new_ticket(false).await?;
         let current = owner.encode(area).map_err(|error| OwnedError::Damaged {
             path: current_path(area).to_string(),
             why: error.to_string(),

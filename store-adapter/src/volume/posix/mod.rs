@@ -8,6 +8,7 @@ mod file;
 mod reuse;
 
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -18,6 +19,8 @@ use rustix::io::{Errno, retry_on_intr};
 use self::file::PosixFile;
 use super::range::OpenFile;
 use super::{DirEntry, Space, Volume, VolumeError, VolumeFile, VolumeFuture, VolumePath, system};
+
+const CREATE: OFlags = OFlags::RDWR.union(OFlags::CREATE).union(OFlags::EXCL);
 
 /// A volume on a mounted file system.
 #[derive(Debug)]
@@ -51,7 +54,7 @@ impl PosixVolume {
     }
 
     /// Opens the volume at `root`, making the directory (and those above it) if it is missing.
-    /// Blocks.
+    /// A new or empty one is closed to users outside its group. Blocks.
     ///
     /// # Errors
     /// When the directory can't be made or is not a directory.
@@ -68,6 +71,13 @@ impl PosixVolume {
         let real = root.canonicalize().map_err(|e| failed(&e))?;
         if !real.is_dir() {
             return Err(failed(&Errno::NOTDIR.into()));
+        }
+        if let Err(error) = close_if_new(&real, !missing.is_empty()) {
+            tracing::warn!(
+                %error,
+                path = %root.display(),
+                "failed to close the new data directory to other users; run chmod o= on it"
+            );
         }
         // The name of the root itself, which an earlier process may have made just before it died,
         // and those of the directories above it that were made now.
@@ -110,8 +120,16 @@ impl PosixVolume {
         flags: OFlags,
         what: &'static str,
     ) -> Result<OwnedFd, VolumeError> {
+        self.open_with_mode(path, (flags, Mode::from_raw_mode(0o644)), what)
+    }
+
+    fn open_with_mode(
+        &self,
+        path: &VolumePath,
+        (flags, mode): (OFlags, Mode),
+        what: &'static str,
+    ) -> Result<OwnedFd, VolumeError> {
         let full = self.full(path);
-        let mode = Mode::from_raw_mode(0o644);
         retry_on_intr(|| rustix::fs::open(&full, flags | OFlags::CLOEXEC, mode))
             .map_err(|errno| error(path, what, errno))
     }
@@ -122,10 +140,7 @@ impl PosixVolume {
         flags: OFlags,
         what: &'static str,
     ) -> Result<PosixFile, VolumeError> {
-        let fd = self.open_fd(path, flags, what)?;
-        let path = path.clone();
-        let file = Arc::new(OpenFile::new(fd));
-        Ok(PosixFile { file, path })
+        Ok(file_of(self.open_fd(path, flags, what)?, path))
     }
 
     fn read_whole(&self, path: &VolumePath, max: u64) -> Result<Bytes, VolumeError> {
@@ -184,8 +199,14 @@ impl PosixVolume {
 
 impl Volume for PosixVolume {
     fn create_new<'a>(&'a self, path: &'a VolumePath) -> VolumeFuture<'a, Arc<dyn VolumeFile>> {
-        let flags = OFlags::RDWR | OFlags::CREATE | OFlags::EXCL;
-        blocking(move || Ok(shared(self.open_file(path, flags, "create")?)))
+        blocking(move || Ok(shared(self.open_file(path, CREATE, "create")?)))
+    }
+
+    fn create_private<'a>(&'a self, path: &'a VolumePath) -> VolumeFuture<'a, Arc<dyn VolumeFile>> {
+        blocking(move || {
+            let fd = self.open_with_mode(path, (CREATE, Mode::RUSR | Mode::WUSR), "create")?;
+            Ok(shared(file_of(fd, path)))
+        })
     }
 
     fn open<'a>(&'a self, path: &'a VolumePath) -> VolumeFuture<'a, Arc<dyn VolumeFile>> {
@@ -273,6 +294,23 @@ impl Volume for PosixVolume {
             })
         })
     }
+}
+
+/// Removes the permissions of other users from a root without data. An existing world-writable one
+/// is left alone: brokers may have access to it only as other users.
+fn close_if_new(root: &Path, is_created: bool) -> std::io::Result<()> {
+    let mode = root.metadata()?.permissions().mode();
+    let is_data = |entry: std::fs::DirEntry| entry.file_name() != "lost+found";
+    let is_open = mode & 0o007 != 0 && (is_created || mode & 0o002 == 0);
+    if is_open && !root.read_dir()?.flatten().any(is_data) {
+        std::fs::set_permissions(root, std::fs::Permissions::from_mode(mode & !0o007))?;
+    }
+    Ok(())
+}
+
+fn file_of(fd: OwnedFd, path: &VolumePath) -> PosixFile {
+    let (file, path) = (Arc::new(OpenFile::new(fd)), path.clone());
+    PosixFile { file, path }
 }
 
 fn shared(file: PosixFile) -> Arc<dyn VolumeFile> {

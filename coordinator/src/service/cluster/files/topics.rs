@@ -99,12 +99,9 @@ impl TopicFiles {
             path: path.to_string(),
             why: error.to_string(),
         })?;
-        let draft = self.claim.begin().await?;
-        let filled = async {
-            draft.file().make_private().await?;
-            draft.file().write_at(0, &[with_sum(&bytes)]).await
-        };
-        if let Err(error) = filled.await {
+        let draft = self.claim.begin_private().await?;
+        let filled = draft.file().write_at(0, &[with_sum(&bytes)]).await;
+        if let Err(error) = filled {
             self.claim.abandon(draft).await;
             return Err(OwnedError::NotApplied(error));
         }
