@@ -4,7 +4,8 @@
 //! node endpoints on errors 6 and 74. Whole batches only; the first non-empty partition returns its
 //! first batch even above both limits; later ones stay within them. A long poll waits for the high
 //! watermark, or the last stable offset, of what was asked for; it ends with its topic, and reads
-//! again when enough has come.
+//! again when enough has come. No partition has followers, so a fetch with a replica id gets no
+//! records.
 //!
 //! Differences from Kafka: negative byte limits are read as 0 (Kafka answers -1).
 
@@ -104,6 +105,9 @@ pub(crate) fn handle(
             deny(&mut targets, by_id, |name| {
                 of_replica.unwrap_or_else(|| may_read(name))
             });
+        }
+        if is_replica {
+            targets.iter_mut().for_each(Target::reject_follower);
         }
         let wanted = (!is_parked).then_some(&held);
         let mut look = poll(&broker, &mut targets, limits, wanted).await;
@@ -269,6 +273,19 @@ impl Target {
             topic: topic.ok(),
             partition,
         }
+    }
+
+    /// Fails it as Kafka fails the fetch of a broker that is not among the partition's replicas.
+    fn reject_follower(&mut self) {
+        let Ok(partition) = &self.partition else {
+            return;
+        };
+        let epoch = self.wish.current_leader_epoch;
+        self.partition = Err(match partition.check_leader_epoch(epoch) {
+            Err(error) => error_code::read(&error),
+            Ok(()) if epoch == -1 => ResponseError::NotLeaderOrFollower,
+            Ok(()) => ResponseError::UnknownLeaderEpoch,
+        });
     }
 
     /// Whether its partition is another now, or does not serve any more. Looks where it closed.

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use blackbox::raw::{RawClient, group, ops, txn};
+use blackbox::raw::{RawClient, fetch, group, ops, txn};
 
 use super::{
     CREATE, DESCRIBE, GROUP, READ, TOPIC, TXN, WRITE, acl_count, allow, codes, every_acl, n, start,
 };
-use crate::kit::plain;
+use crate::kit::{plain, produce};
 
 /// Commits offset 1, once the coordinator is there.
 pub(super) async fn commit(admin: &mut RawClient, group: &str, topic: &str) {
@@ -90,6 +90,54 @@ async fn what_is_denied_is_left_out_and_the_rest_is_served() {
     both.acks = 0;
     ann.send(&both, 9).await.unwrap();
     assert_eq!(ann.receive_frame().await.unwrap(), None);
+}
+
+#[tokio::test]
+async fn a_replica_id_reveals_no_more_than_in_kafka() {
+    let (target, secured) = start(&["ann"], &[]);
+    let mut admin = target.with_topic("t", 1).await;
+    assert_eq!(produce(&mut admin, "t", plain(1)).await, (0, 0));
+    let cluster_action = (4, "kafka-cluster", 9);
+    allow(&mut admin, &[("ann", cluster_action)]).await;
+    let metadata = ops::metadata(&mut admin, "t").await.unwrap();
+    let (id, leader) = (
+        metadata.topics[0].topic_id,
+        &metadata.topics[0].partitions[0],
+    );
+    let (own, epoch) = (leader.leader_id.0, leader.leader_epoch);
+    let mut ann = secured.connect("ann").await;
+    for (version, replica, epoch, code) in [
+        (4, 9, -1, 6),
+        (12, 9, -1, 6),
+        (12, own, -1, 6),
+        (12, 9, epoch, 75),
+        (15, 9, -1, 6),
+        (17, 9, epoch, 75),
+        (12, -2, -1, 29),
+        (12, -3, -1, 29),
+    ] {
+        let mut request = fetch::request("t", &[(0, 0)], 0, 1000);
+        request.topics[0].partitions[0].current_leader_epoch = epoch;
+        if version >= 15 {
+            (request.topics[0].topic, request.topics[0].topic_id) = (n(""), id);
+            request.replica_state.replica_id = replica.into();
+        } else {
+            request.replica_id = replica.into();
+        }
+        let response = ann.call(&request, version).await.unwrap();
+        let found = &response.responses[0].partitions[0];
+        let bytes = found.records.as_ref().map_or(0, bytes::Bytes::len);
+        let found = (found.error_code, found.high_watermark, bytes);
+        assert_eq!(found, (code, -1, 0), "v{version}, replica {replica}");
+    }
+    let offsets = request!(ListOffsetsRequest: replica_id = 9.into(),
+        topics[name = n("t"), partitions[timestamp = -1]]);
+    assert_eq!(codes(&ann.call(&offsets, 7).await.unwrap()), [29]);
+    // ClusterAction is enough for the end of an epoch, whatever the replica id.
+    let ends = request!(OffsetForLeaderEpochRequest: replica_id = 9.into(),
+        topics[topic = n("t"), partitions[leader_epoch = epoch]]);
+    let response = ann.call(&ends, 4).await.unwrap();
+    assert_eq!(response.topics[0].partitions[0].end_offset, 1);
 }
 
 #[tokio::test]
