@@ -71,9 +71,12 @@ pub(super) fn reject(
             response!(FindCoordinator, |body| for key in &it.coordinator_keys {
                 let result = body.coordinators.push_mut(Default::default());
                 (result.key, result.error_code) = (key.clone(), code);
+                (result.node_id, result.port) = ((-1).into(), -1);
             })
         }
-        ApiRequest::FindCoordinator(_) => response!(FindCoordinator, |it| it.error_code = code),
+        ApiRequest::FindCoordinator(_) => response!(FindCoordinator, |it| {
+            (it.error_code, it.node_id, it.port) = (code, (-1).into(), -1);
+        }),
         ApiRequest::AddPartitionsToTxn(_) if version >= ADD_OF_BROKERS_FROM => {
             response!(AddPartitionsToTxn, |it| it.error_code = code)
         }
@@ -95,7 +98,9 @@ pub(super) fn reject(
         ApiRequest::OffsetFetch(it) => offset_fetch(it, version, code),
         ApiRequest::OffsetCommit(it) => commit!(OffsetCommit, it, code),
         ApiRequest::TxnOffsetCommit(it) => commit!(TxnOffsetCommit, it, code),
-        ApiRequest::InitProducerId(_) => response!(InitProducerId, |it| it.error_code = code),
+        ApiRequest::InitProducerId(_) => response!(InitProducerId, |it| {
+            (it.error_code, it.producer_epoch) = (code, -1);
+        }),
         ApiRequest::AddOffsetsToTxn(_) => response!(AddOffsetsToTxn, |it| it.error_code = code),
         ApiRequest::EndTxn(_) => response!(EndTxn, |it| it.error_code = code),
         ApiRequest::JoinGroup(_) => response!(JoinGroup, |it| it.error_code = code),
@@ -175,6 +180,7 @@ fn offset_fetch(request: &kp::OffsetFetchRequest, version: i16, code: i16) -> Ap
         for index in &asked.partition_indexes {
             let result = topic.partitions.push_mut(Default::default());
             (result.partition_index, result.error_code) = (*index, code);
+            result.committed_offset = -1;
         }
     }
     ApiResponse::OffsetFetch(Box::new(body.into()))

@@ -1,6 +1,7 @@
 //! Every API, in every version, for a principal with exactly the rights that it needs, and for one
 //! that lacks each of them in turn.
 
+use std::fmt::Debug;
 use std::ops::RangeInclusive;
 
 use blackbox::raw::{decode_response, encode_request, ops, txn};
@@ -22,10 +23,10 @@ struct Row {
     versions: RangeInclusive<i16>,
     needs: Vec<Need>,
     encode: Box<dyn Fn(i16) -> Bytes>,
-    codes: fn(Bytes, i16) -> Vec<i16>,
+    decode: fn(Bytes, i16) -> Box<dyn Debug>,
 }
 
-fn row<R: Request<Response: std::fmt::Debug>>(
+fn row<R: Request<Response: Debug + 'static>>(
     versions: RangeInclusive<i16>,
     needs: &[Need],
     build: impl Fn(i16) -> R + 'static,
@@ -35,7 +36,7 @@ fn row<R: Request<Response: std::fmt::Debug>>(
         versions,
         needs: needs.to_vec(),
         encode: Box::new(move |version| encode_request(&build(version), version, 1).unwrap()),
-        codes: |frame, version| codes(&decode_response::<R>(frame, version).unwrap().1),
+        decode: |frame, version| Box::new(decode_response::<R>(frame, version).unwrap().1),
     }
 }
 
@@ -183,6 +184,18 @@ fn rows(id: Uuid) -> Vec<Row> {
     }
 }
 
+/// The fields of a denied response that have the valid value 0 where Kafka sends -1.
+fn zeros(key: i16, version: i16, response: &impl Debug) -> Vec<&'static str> {
+    let mut fields = match (key, version) {
+        (10, ..4) => vec!["node_id", "port"],
+        (22 | 26, _) => vec!["producer_id", "producer_epoch"],
+        _ => vec!["offset", "watermark", "leader_epoch", "generation_id"],
+    };
+    let text = format!("{response:?}");
+    fields.retain(|it| text.contains(&format!("{it}: 0,")));
+    fields
+}
+
 #[test]
 fn every_api_has_a_row() {
     let rows = rows(Uuid::nil());
@@ -226,7 +239,12 @@ async fn every_api_checks_what_kafka_checks() {
                 wrong.push(format!("key {key} v{version} lacking {lacks}: closed"));
                 break;
             };
-            let found = (row.codes)(frame, version);
+            let response = (row.decode)(frame, version);
+            let found = codes(&response);
+            if lacks < row.needs.len() {
+                let zeros = zeros(key, version, &response).into_iter();
+                wrong.extend(zeros.map(|field| format!("key {key} v{version}: {field} is 0")));
+            }
             let is_right = match row.needs.get(lacks) {
                 Some((_, code)) => found == [*code],
                 None => !found.iter().any(|code| [29, 30, 31, 53].contains(code)),
