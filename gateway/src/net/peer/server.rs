@@ -1,5 +1,6 @@
 //! Incoming connections. They have their own memory budget, so clients cannot block them.
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use parking_lot::Mutex;
 use store_adapter::runtime::Told;
 use tokio::io::BufReader;
 use tokio::net::TcpStream;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 
@@ -18,8 +19,8 @@ use super::{FRAME_MAX, SILENCE_MAX, read_body, read_head, within, write_frame};
 use crate::broker::Broker;
 use crate::net::server::Listener;
 
-/// Connections that have not authenticated yet.
-const HANDSHAKES_MAX: usize = 64;
+/// Connections that have not authenticated yet. One more closes the oldest.
+const HANDSHAKES_MAX: usize = 256;
 /// The first byte from a TLS client. That of a frame is 0.
 const TLS_HANDSHAKE: u8 = 0x16;
 /// KiB of requests that are being served, from all brokers. Each counts as at least 1.
@@ -47,15 +48,19 @@ pub(crate) async fn serve(
         budget: Arc::new(Semaphore::new(BUDGET_KIB)),
         logged: Mutex::default(),
     });
-    let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
+    // Oldest first. Dropping one ends its handshake.
+    let mut handshakes: VecDeque<oneshot::Sender<()>> = VecDeque::new();
     while let Some((stream, address)) = stop.run_until_cancelled(listener.accept(&*env.clock)).await
     {
-        let Ok(untrusted) = handshakes.clone().try_acquire_owned() else {
-            continue;
-        };
+        handshakes.retain(|it| !it.is_closed());
+        if handshakes.len() == HANDSHAKES_MAX {
+            handshakes.pop_front();
+        }
+        let (place, evicted) = oneshot::channel();
+        handshakes.push_back(place);
         let (server, stop) = (server.clone(), stop.clone());
         let task = async move {
-            let served = stop.run_until_cancelled(server.connection(stream, untrusted));
+            let served = stop.run_until_cancelled(server.connection(stream, evicted));
             // A broker that stops or is killed just closes its connections.
             if let Some(Err(error)) = served.await
                 && error.kind() == io::ErrorKind::Other
@@ -96,11 +101,16 @@ impl Server {
     async fn connection(
         &self,
         socket: TcpStream,
-        untrusted: OwnedSemaphorePermit,
+        evicted: oneshot::Receiver<()>,
     ) -> io::Result<()> {
         let (clock, runtime) = (&*self.broker.env().clock, &self.broker.env().runtime);
-        let stream = within(clock, HANDSHAKE_MAX, Box::pin(self.authenticate(socket))).await?;
-        drop(untrusted);
+        let stream = tokio::select! {
+            biased;
+            stream = within(clock, HANDSHAKE_MAX, Box::pin(self.authenticate(socket))) => stream?,
+            _ = evicted => return Err(io::Error::other(format!(
+                "it was the oldest of {HANDSHAKES_MAX} connections that have not authenticated"
+            ))),
+        };
         let (reader, mut writer) = tokio::io::split(stream);
         // Bounded by the budget: each response holds its request's share.
         let (respond, mut responses) = mpsc::unbounded_channel::<(u64, Option<Bytes>, _)>();

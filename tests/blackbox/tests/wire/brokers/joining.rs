@@ -10,7 +10,8 @@ use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::raw::ops;
 use serde_json::{Value, json};
 
-use super::{Three, options};
+use super::{Three, eventually, options};
+use crate::kit::get;
 
 fn read(data: &Path, name: &str) -> Value {
     serde_json::from_slice(&std::fs::read(data.join("__cluster").join(name)).unwrap()).unwrap()
@@ -112,27 +113,59 @@ async fn every_broker_routes_and_forwards() {
     three.cluster.await_balance().unwrap();
 }
 
-fn strangers_are_disconnected(three: &Three) {
-    let status = three.cluster.status().unwrap();
-    let frame = |body: &[u8]| {
-        let len = u32::try_from(body.len()).unwrap();
-        [&len.to_be_bytes()[..], &[0; 8], body].concat()
-    };
+fn frame(body: &[u8]) -> Vec<u8> {
+    let len = u32::try_from(body.len()).unwrap();
+    [&len.to_be_bytes()[..], &[0; 8], body].concat()
+}
+
+/// The first frame that broker 2 sends to broker 0.
+fn hello(status: &Value) -> Vec<u8> {
     let hello = json!({
         "version": 1, "clusterId": status["clusterId"], "from": 2, "to": 0, "challenge": vec![0; 16]
     });
-    let wrong_secret = [frame(hello.to_string().as_bytes()), frame(&[7; 32])].concat();
+    frame(hello.to_string().as_bytes())
+}
+
+fn connect_to_peer_port(status: &Value) -> TcpStream {
+    let stream = TcpStream::connect(status["members"][0]["peer"].as_str().unwrap()).unwrap();
+    stream
+        .set_read_timeout(Some(Duration::from_secs(30)))
+        .unwrap();
+    stream
+}
+
+#[test]
+fn idle_connections_do_not_block_the_peer_port() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = dir.path().join("data");
+    let brokers = ["", "--broker-id 1"].map(|it| Gateway::start(&data, &with(it)).unwrap());
+    let status = || get(&brokers[0].admin_address(), "/api/v1/cluster").json();
+    eventually("the peer port opens", || {
+        status()["members"][0]["peer"].is_string()
+    });
+    let status = status();
+    // Each is served, and then stalls. There are more than the port holds.
+    let stall = |_| {
+        let mut stream = connect_to_peer_port(&status);
+        stream.write_all(&hello(&status)).unwrap();
+        stream.read_exact(&mut [0; 28]).expect("no challenge");
+        stream
+    };
+    let mut idle: Vec<_> = (0..300).map(stall).collect();
+    assert_eq!(idle[0].read(&mut [0]).unwrap(), 0);
+    brokers[1].command("topic create forwarded", "").unwrap();
+}
+
+fn strangers_are_disconnected(three: &Three) {
+    let status = three.cluster.status().unwrap();
+    let wrong_secret = [hello(&status), frame(&[7; 32])].concat();
     // The challenge is all that any of them receives.
     for (sent, received) in [
         (wrong_secret, 28),
         (frame(b"\"ping\""), 0),
         (vec![0xff; 4], 0),
     ] {
-        let mut stream =
-            TcpStream::connect(status["members"][0]["peer"].as_str().unwrap()).unwrap();
-        stream
-            .set_read_timeout(Some(Duration::from_secs(30)))
-            .unwrap();
+        let mut stream = connect_to_peer_port(&status);
         stream.write_all(&sent).unwrap();
         assert_eq!(stream.read_to_end(&mut Vec::new()).unwrap(), received);
     }
