@@ -120,7 +120,8 @@ fn handshake(
     let offered = sasl.mechanisms.iter();
     let names = offered.clone().map(|it| StrBytes::from_static_str(it.name));
     let mut response = kp::SaslHandshakeResponse::default().with_mechanisms(names.collect());
-    session.begin(offered.copied().find(|it| it.name == wanted));
+    let decoy = security.node.security().decoy.clone();
+    session.begin(offered.copied().find(|it| it.name == wanted), decoy);
     if session.has_failed() {
         let reason = format!("the mechanism {wanted:.30} is not enabled");
         security.failed(context.connection.peer, ("other", ""), &reason);

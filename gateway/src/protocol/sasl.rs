@@ -3,6 +3,7 @@
 //! An unknown user takes the same steps as a wrong password, and gets the same responses.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -20,6 +21,8 @@ pub struct Exchange {
     /// `None` for PLAIN.
     scram: Option<Scram>,
     challenged: Option<Challenged>,
+    /// The model for the challenges of unknown users.
+    decoy: Option<Arc<Credential>>,
 }
 
 #[derive(Debug)]
@@ -49,7 +52,13 @@ impl Exchange {
         Self {
             scram,
             challenged: None,
+            decoy: None,
         }
+    }
+
+    /// Without a decoy the first user is the model, as on brokers that do not know decoys.
+    pub(crate) fn with_decoy(self, decoy: Option<Arc<Credential>>) -> Self {
+        Self { decoy, ..self }
     }
 
     /// Takes the client's token. `nonce` must be new.
@@ -59,7 +68,8 @@ impl Exchange {
                 (None, _) => plain(token, passwords)?,
                 (Some(scram), Some(challenged)) => challenged.verify(scram, token, credentials),
                 (Some(scram), None) => {
-                    let (challenged, text) = challenge(scram, token, credentials, nonce)?;
+                    let model = self.decoy.as_deref().or(credentials.first());
+                    let (challenged, text) = challenge(scram, token, (credentials, model), nonce)?;
                     self.challenged = Some(challenged);
                     Step::Challenge(text)
                 }
@@ -83,11 +93,10 @@ fn plain(token: &str, passwords: &BTreeMap<String, String>) -> Option<Step> {
     })
 }
 
-/// A salt and an iteration count for an unknown user. They resemble those of a real user, and are
-/// the same on every broker and at every attempt.
-fn decoy(scram: Scram, user: &str, credentials: &BTreeSet<Credential>) -> (Vec<u8>, u32) {
+/// A salt and an iteration count for an unknown user. They resemble those of `model`, and depend
+/// on no other credential.
+fn decoy(scram: Scram, user: &str, model: Option<&Credential>) -> (Vec<u8>, u32) {
     const DIGITS: &[u8] = b"0123456789abcdefghijklmnopqrstuvwxyz";
-    let model = credentials.first();
     let key = model.map_or(&[][..], |it| &it.server_key);
     let is_hex = model.is_none_or(|it| it.salt.iter().all(u8::is_ascii_hexdigit));
     let radix = if is_hex { 16 } else { DIGITS.len() };
@@ -102,7 +111,7 @@ fn decoy(scram: Scram, user: &str, credentials: &BTreeSet<Credential>) -> (Vec<u
 fn challenge(
     scram: Scram,
     token: &str,
-    credentials: &BTreeSet<Credential>,
+    (credentials, model): (&BTreeSet<Credential>, Option<&Credential>),
     nonce: &str,
 ) -> Option<(Challenged, String)> {
     // Channel binding is not offered.
@@ -120,7 +129,7 @@ fn challenge(
         return None;
     }
     let user = name.replace("=2C", ",").replace("=3D", "=");
-    let decoy = decoy(scram, &user, credentials);
+    let decoy = decoy(scram, &user, model);
     let known = Credential::find(credentials, &user, scram.name());
     let (salt, iterations) = known.map_or(decoy, |it| (it.salt.clone(), it.iterations));
     let text = format!(

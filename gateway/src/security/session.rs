@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinator::volume::format::Credential;
 use kafka_protocol::messages::ApiKey;
 
 use crate::config::security::Mechanism;
@@ -74,9 +75,9 @@ impl Session {
     }
 
     /// Begins an exchange with the mechanism that was asked for; `None` if it is not offered.
-    pub(crate) fn begin(&mut self, mechanism: Option<Mechanism>) {
+    pub(crate) fn begin(&mut self, mechanism: Option<Mechanism>, decoy: Option<Arc<Credential>>) {
         self.phase = mechanism.map_or(Phase::Failed, |it| {
-            Phase::Exchanging(it, Exchange::new(it.scram))
+            Phase::Exchanging(it, Exchange::new(it.scram).with_decoy(decoy))
         });
     }
 
@@ -124,7 +125,7 @@ mod tests {
     fn sign_in(session: &mut Session, user: &str, second: u64) {
         let passwords = ["a", "b"].map(|it| (it.to_owned(), "pw".to_owned()));
         let (token, users) = (format!("\0{user}\0pw"), (&passwords.into(), &[].into()));
-        session.begin(Some(PLAIN));
+        session.begin(Some(PLAIN), None);
         session.step((token.as_bytes(), ""), users, Duration::from_secs(second));
     }
 
@@ -139,7 +140,7 @@ mod tests {
     fn a_stranger_reaches_only_api_versions_and_sasl() {
         let mut session = Session::new(None);
         assert_eq!(admitted(&session, 0), [vec![18], vec![17]]);
-        session.begin(Some(PLAIN));
+        session.begin(Some(PLAIN), None);
         assert_eq!(admitted(&session, 0), [vec![], vec![36]]);
         sign_in(&mut session, "c", 0);
         assert_eq!(admitted(&session, 0), [[0; 0]; 2]);

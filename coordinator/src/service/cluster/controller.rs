@@ -380,6 +380,7 @@ impl Controller {
 
     async fn write_assignment(&mut self) -> Result<(), OwnedError> {
         self.prepare_sharing().await?;
+        self.prepare_decoy().await;
         let balance = std::mem::take(&mut self.balancing);
         self.is_balanced = false;
         let mut next = self.next_assignment(balance);

@@ -3,6 +3,9 @@
 //!
 //! A file that cannot be read never counts as empty. `cluster.json` lists the files that have been
 //! written, so that a lost one is noticed.
+//!
+//! A third file holds the *decoy*, from which the SCRAM challenges of unknown users are derived. It
+//! is written once, and is replaced if it is lost or corrupt.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -27,6 +30,7 @@ use crate::volume::layout::{Place, security_path};
 
 const ACLS: &str = "acls";
 const CREDENTIALS: &str = "credentials";
+const DECOY: &str = "decoy";
 /// Enough of a file to hold its revision.
 const HEAD_LEN: usize = 96;
 
@@ -43,6 +47,9 @@ pub struct SecurityView {
     pub acls: Arc<Acls>,
     /// `None` if there has never been a credential.
     pub credentials: Option<Arc<BTreeSet<Credential>>>,
+    /// The model for unknown SCRAM users: a real salt and iteration count, and a random
+    /// `server_key`. `None` until a controller has written it.
+    pub decoy: Option<Arc<Credential>>,
     /// Why the copies may be out of date.
     pub problem: Option<String>,
 }
@@ -84,7 +91,49 @@ impl Controller {
     pub(super) async fn change_security(&mut self, change: Change) -> Result<(), NodeError> {
         match change {
             Change::Acls(edit) => self.edit(ACLS, edit).await,
-            Change::Credentials(edit) => self.edit(CREDENTIALS, edit).await,
+            Change::Credentials(edit) => {
+                self.edit(CREDENTIALS, edit).await?;
+                self.prepare_decoy().await;
+                Ok(())
+            }
+        }
+    }
+
+    /// Writes the decoy if there are credentials and there is no valid one. After a failure, the
+    /// next change of the credentials or the assignment retries.
+    pub(super) async fn prepare_decoy(&self) {
+        if self.cluster.extra.contains_key(&mark(CREDENTIALS))
+            && let Err(error) = self.write_decoy().await
+        {
+            tracing::warn!(%error, "failed to write the secret for unknown SCRAM users");
+        }
+    }
+
+    async fn write_decoy(&self) -> Result<(), OwnedError> {
+        if self.first_credential(DECOY).await?.is_some() {
+            return Ok(());
+        }
+        let first = self.first_credential(CREDENTIALS).await?;
+        let (Some(first), Some(membership)) = (first, &self.membership) else {
+            return Ok(());
+        };
+        let decoy = Credential {
+            iterations: first.iterations,
+            salt: first.salt,
+            server_key: membership.new_secret.bytes().to_vec(),
+            ..Credential::default()
+        };
+        let file = SecurityFile::new(self.env.uuid(), [decoy].into());
+        (self.files.replace_private(&security_path(DECOY), &file)).await
+    }
+
+    /// `None` also if the file is missing or corrupt.
+    async fn first_credential(&self, name: &str) -> Result<Option<Credential>, OwnedError> {
+        let (path, max) = (security_path(name), SecurityFile::<Credential>::LEN_MAX);
+        match self.files.files().volume.read(&path, max).await {
+            Ok(bytes) => Ok(decode(&bytes).ok().and_then(|mut all| all.pop_first())),
+            Err(VolumeError::NotFound { .. } | VolumeError::TooLarge { .. }) => Ok(None),
+            Err(error) => Err(OwnedError::NotApplied(error)),
         }
     }
 
@@ -165,11 +214,12 @@ impl Seen {
     }
 }
 
-/// The watcher's knowledge of both files.
+/// The watcher's knowledge of the files.
 #[derive(Debug)]
 pub(super) struct Follower {
     acls: Seen,
     credentials: Seen,
+    decoy: Seen,
 }
 
 impl Follower {
@@ -186,6 +236,7 @@ impl Follower {
         Ok(Self {
             acls: expected(ACLS),
             credentials: expected(CREDENTIALS),
+            decoy: Seen::default(),
         })
     }
 
@@ -203,6 +254,11 @@ impl Follower {
         }
         if let Ok(Some(credentials)) = credentials {
             view.credentials = Some(Arc::new(credentials));
+        }
+        if view.credentials.is_some()
+            && let Ok(Some(mut decoy)) = self.decoy.poll(files, DECOY).await
+        {
+            view.decoy = decoy.pop_first().map(Arc::new);
         }
     }
 }
