@@ -113,12 +113,13 @@ impl Broker {
         let (before, id) = (self.catalogue.broker_configs(), broker.unwrap_or(self.id.0));
         let name = broker.map(|id| id.to_string()).unwrap_or_default();
         let current = before.get(&name).cloned().unwrap_or_default();
-        let configs = change(&current)?;
+        let mut configs = change(&current)?;
         let sizes = configs.iter().map(|(key, value)| key.len() + value.len());
         if sizes.sum::<usize>() > CONFIGS_LEN_MAX {
             let why = format!("the configs of a broker must not exceed {CONFIGS_LEN_MAX} bytes");
             return Err(TopicError::NotDynamic(why));
         }
+        topic_config::hide_unknown(&mut configs);
         // By themselves: what is over them may hide what is wrong with them.
         let alone = |configs| topic_config::applied_to_broker(&self.config.topic_defaults, configs);
         let mut after = BrokerConfigs::clone(&before);

@@ -115,8 +115,9 @@ kafka-configs.sh --bootstrap-server HOST:PORT --alter --entity-type brokers --en
 The change is stored in the data directory and applies when the command returns. A value set for one
 broker overrides a cluster-wide value. Use `--delete-config` to remove a value.
 
-Listener, TLS and SASL keys are rejected. Kafka's other dynamic configs are stored and returned by
-DescribeConfigs, but only these take effect:
+Listener, TLS and SASL keys are rejected. An unknown key counts as a secret, and only its name is
+stored. Kafka's other dynamic configs are stored and returned by DescribeConfigs, but only these
+take effect:
 
 "#;
 

@@ -104,6 +104,17 @@ fn check_other_of_broker(name: &str, value: &str) -> Result<(), String> {
     Ok(())
 }
 
+/// Empties the values of unknown broker configs, which may be secrets. They have no effect and no
+/// API returns them, so they need not be stored.
+pub(crate) fn hide_unknown(configs: &mut BTreeMap<String, String>) {
+    for (name, value) in configs {
+        let is_known = keys::find_dynamic(name).is_some() || ranges::dynamic_type(name).is_some();
+        if !is_known && kafka::find(name).is_none() {
+            value.clear();
+        }
+    }
+}
+
 /// Whether a topic config at this value asks for something that does not happen here.
 pub(crate) fn has_no_effect(key: &TopicKey, value: &str) -> bool {
     matches!(key.usage, Use::Fixed(_)) && !keys::same(key.config_type, value.trim(), key.default)
