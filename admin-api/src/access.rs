@@ -5,7 +5,8 @@
 //! read-only token, and a session begun with one, can only read.
 //!
 //! Without a token the port is on loopback, which its caller ensures. A request must then name a
-//! loopback host, so that no web page of another name can read it (DNS rebinding).
+//! loopback host, so that no web page of another name can read it (DNS rebinding). If the broker
+//! has ACLs, such a port can be restricted: it then rejects actions and hides record contents.
 //!
 //! The probes respond to everybody, but only authorized callers see their reasons, which name
 //! topics and files.
@@ -26,7 +27,8 @@ use subtle::ConstantTimeEq;
 use crate::audit::Caller;
 use crate::body::BODY_MAX;
 use crate::listener::Line;
-use crate::session::{Role, is_same_origin};
+use crate::session::is_same_origin;
+use crate::tokens::{Grant, Role};
 use crate::{App, Problem, console};
 
 /// How long a request may take.
@@ -90,35 +92,56 @@ pub(crate) async fn know(
     next: Next,
 ) -> Response {
     let trusted = match &token {
-        Some(token) => shows(&request, token),
+        Some(token) => bearer(&request).is_some_and(|shown| token.is(shown)),
         None => foreign(&request).is_none(),
     };
     request.extensions_mut().insert(Trusted(trusted));
     next.run(request).await
 }
 
-/// Why a request may not pass.
-fn refusal(app: &App, request: &Request) -> Option<Problem> {
-    let (path, headers) = (request.uri().path(), request.headers());
-    let is_from_browser = match &app.token {
-        Some(token) if shows(request, token) => return None,
-        Some(_) if console::is_public(path) => true,
-        Some(_) => {
-            let is_reader = app.read_tokens.iter().any(|token| shows(request, token));
-            let role = is_reader.then_some(Role::Reader);
-            let is_action = !request.method().is_safe() && path != console::sign_in::OUT;
-            match role.or_else(|| app.sessions.role(headers, app.txns.now_ms())) {
-                None => return Some(Problem::unauthorized()),
-                Some(Role::Reader) if is_action => {
-                    return Some(Problem::forbidden(
-                        "a read-only token cannot change anything",
-                    ));
-                }
-                Some(_) => true,
-            }
+/// The access that the bearer token or the session of a request gives. Logs an invalid token.
+fn grant(app: &App, request: &Request, caller: Option<&Caller>) -> Option<(Grant, Proof)> {
+    let (tokens, now_ms) = (app.tokens.as_ref()?, app.txns.now_ms());
+    if let Some(shown) = bearer(request) {
+        if let Some(grant) = tokens.grant(shown) {
+            return Some((grant, Proof::Bearer));
         }
+        let who = caller.map(|it| it.address.to_string());
+        (app.wrong_bearers).log(now_ms, "an admin request", who.as_deref());
+    }
+    let grant = app.sessions.grant(request.headers(), now_ms)?;
+    Some((grant, Proof::Cookie))
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Proof {
+    Bearer,
+    Cookie,
+}
+
+/// Why a request may not pass.
+fn refusal(app: &App, request: &Request, shown: Option<(Role, Proof)>) -> Option<Problem> {
+    let (path, headers) = (request.uri().path(), request.headers());
+    let is_public = console::is_public(path);
+    let is_action = !request.method().is_safe() && !is_public && path != console::sign_in::OUT;
+    let is_from_browser = match shown {
+        Some((Role::Admin, Proof::Bearer)) => return None,
+        Some((Role::Reader, _)) if is_action => {
+            return Some(Problem::forbidden(
+                "a read-only token cannot change anything",
+            ));
+        }
+        Some(_) => true,
+        None if app.tokens.is_some() && is_public => true,
+        None if app.tokens.is_some() => return Some(Problem::unauthorized()),
         None => match foreign(request) {
             Some(problem) => return Some(problem),
+            None if app.is_restricted && is_action => {
+                return Some(Problem::forbidden(
+                    "this broker has an authorizer, so actions need a token; start it with \
+                     --admin-token-file, or set admin.anonymous.access.enable=true",
+                ));
+            }
             // The API takes only JSON, which another site cannot send without a preflight.
             None => path.starts_with("/ui/"),
         },
@@ -130,9 +153,12 @@ fn refusal(app: &App, request: &Request) -> Option<Problem> {
 /// Lets a request through that may pass, reads it, and bounds its time.
 pub(crate) async fn guard(State(app): State<App>, mut request: Request, next: Next) -> Response {
     let probe = matches!(request.uri().path(), "/livez" | "/readyz");
-    let refused = refusal(&app, &request);
     let known = request.extensions().get::<ConnectInfo<Caller>>();
-    let line = known.map(|ConnectInfo(caller)| Arc::clone(&caller.line));
+    let caller = known.map(|ConnectInfo(caller)| caller);
+    let line = caller.map(|caller| Arc::clone(&caller.line));
+    let granted = grant(&app, &request, caller);
+    let shown = granted.as_ref().map(|(grant, proof)| (grant.role, *proof));
+    let refused = refusal(&app, &request, shown);
     let trusted = Trusted(refused.is_none());
     if let Some(problem) = refused.filter(|_| !probe) {
         // Nothing more of it is read.
@@ -143,6 +169,9 @@ pub(crate) async fn guard(State(app): State<App>, mut request: Request, next: Ne
         return problem.into_response();
     }
     request.extensions_mut().insert(trusted);
+    if let Some((grant, _)) = granted {
+        request.extensions_mut().insert(grant);
+    }
     let places = Arc::clone(&app.answering);
     let answered = async {
         let request = whole(request).await?;
@@ -181,14 +210,10 @@ async fn whole(request: Request) -> Result<Request, Problem> {
     Ok(Request::from_parts(parts, body.into()))
 }
 
-fn shows(request: &Request, token: &Token) -> bool {
-    let header = request.headers().get(AUTHORIZATION);
-    let header = header.and_then(|value| value.to_str().ok());
-    let shown = header.and_then(|value| {
-        let (scheme, shown) = value.split_once(' ')?;
-        scheme.eq_ignore_ascii_case("bearer").then_some(shown)
-    });
-    shown.is_some_and(|shown| token.is(shown.trim()))
+fn bearer(request: &Request) -> Option<&str> {
+    let header = request.headers().get(AUTHORIZATION)?.to_str().ok()?;
+    let (scheme, shown) = header.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| shown.trim())
 }
 
 /// Whether a request was meant for another host.

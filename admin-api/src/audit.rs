@@ -21,7 +21,7 @@ const KEPT_MAX: usize = 1000;
 /// The address of a caller, and its connection.
 #[derive(Debug, Clone)]
 pub(crate) struct Caller {
-    address: SocketAddr,
+    pub(crate) address: SocketAddr,
     pub(crate) line: Arc<Line>,
 }
 

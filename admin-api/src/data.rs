@@ -142,6 +142,10 @@ impl Ends {
 }
 
 impl App {
+    pub(crate) fn hides_contents(&self) -> bool {
+        self.is_restricted || !self.enables("admin.record.contents.enable")
+    }
+
     /// The value of a boolean config that is true by default.
     pub(crate) fn enables(&self, key: &str) -> bool {
         let value = self.txns.data().setting(key);

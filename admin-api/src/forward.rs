@@ -16,7 +16,6 @@ use tower::ServiceExt as _;
 
 use crate::body::BODY_MAX;
 use crate::peers::Query;
-use crate::routes::partitions::SHOWS_CONTENTS;
 use crate::views::Responder;
 use crate::{App, Problem, audit};
 
@@ -93,7 +92,7 @@ async fn send(app: &App, owner: i32, request: Request) -> Result<Response, Probl
         }),
         body: body.map_err(|_| Problem::too_large())?.into(),
         client: audit::caller(&parts),
-        hides_contents: !app.enables(SHOWS_CONTENTS),
+        hides_contents: app.hides_contents(),
     });
     let returned: Returned = app.ask(owner, &query).await.map_err(|why| {
         let caution = if parts.method.is_safe() {

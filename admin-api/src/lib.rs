@@ -26,6 +26,7 @@ mod routes;
 mod session;
 mod stuck;
 mod tls;
+mod tokens;
 pub mod views;
 
 use std::future::Future;
@@ -46,10 +47,12 @@ pub use listener::Sleep;
 pub use problem::Problem;
 pub use routes::document;
 pub use tls::CurrentTls;
+pub use tokens::Tokens;
 pub use views::{TxnViews, Views};
 
 use audit::{AuditLog, Caller};
 use listener::Bounded;
+use tokens::Rejections;
 
 /// What the surface is made of.
 #[derive(Clone)]
@@ -78,8 +81,11 @@ impl std::fmt::Debug for Parts {
 pub(crate) struct App {
     views: Arc<dyn Views>,
     txns: Arc<dyn TxnViews>,
-    token: Option<Token>,
-    read_tokens: Arc<[Token]>,
+    tokens: Option<Tokens>,
+    /// There is no token, but record contents and actions need one.
+    is_restricted: bool,
+    wrong_bearers: Arc<Rejections>,
+    wrong_sign_ins: Arc<Rejections>,
     faults: bool,
     audit: Arc<AuditLog>,
     /// Places of requests that are answered at a time.
@@ -97,15 +103,19 @@ impl FromRef<App> for Arc<dyn Views> {
 
 /// The routes.
 pub fn router(parts: Parts) -> Router {
-    routes_with(parts, &[])
+    routes_with(parts, &Options::default())
 }
 
-fn routes_with(parts: Parts, read_tokens: &[Token]) -> Router {
+fn routes_with(parts: Parts, options: &Options) -> Router {
+    let fixed = || Some(Tokens::new(parts.token?, &options.read_tokens));
+    let tokens = options.tokens.clone().or_else(fixed);
     let app = App {
         views: parts.views,
         txns: parts.txns,
-        token: parts.token,
-        read_tokens: read_tokens.into(),
+        is_restricted: options.needs_token && tokens.is_none(),
+        tokens,
+        wrong_bearers: Arc::default(),
+        wrong_sign_ins: Arc::default(),
         faults: parts.faults,
         audit: Arc::default(),
         answering: Arc::new(Semaphore::new(access::ANSWERING_MAX)),
@@ -168,6 +178,11 @@ pub async fn serve_starting(
 pub struct Options {
     /// Tokens that may read everything and change nothing. They need [`Parts::token`].
     pub read_tokens: Vec<Token>,
+    /// Tokens that can change while the port is served, in place of [`Parts::token`] and
+    /// `read_tokens`.
+    pub tokens: Option<Tokens>,
+    /// Makes a port without a token hide record contents and reject actions.
+    pub needs_token: bool,
     /// Makes the port HTTPS.
     pub tls: Option<CurrentTls>,
 }
@@ -191,7 +206,7 @@ impl Options {
     ) -> io::Result<()> {
         let txns = Arc::clone(&parts.txns);
         let listener = self.bounded(listener, Arc::new(move |time| txns.sleep(time)))?;
-        let router = routes_with(parts, &self.read_tokens);
+        let router = routes_with(parts, &self);
         let service = router.into_make_service_with_connect_info::<Caller>();
         axum::serve(listener, service)
             .with_graceful_shutdown(stop)

@@ -64,7 +64,7 @@ const KINDS: [(&str, &str); 15] = [
         "Forbidden",
         "Without --admin-token-file, the Host header must be localhost or a loopback address. A \
          browser can send an action only from a page of the console. A read-only token \
-         cannot send one.",
+         cannot send one. If the broker has an authorizer, an action needs a token.",
     ),
     (
         "Internal error",

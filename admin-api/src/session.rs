@@ -9,20 +9,15 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use parking_lot::Mutex;
 use subtle::ConstantTimeEq as _;
 
+use crate::tokens::Grant;
+
 const LIFETIME_S: i64 = 12 * 60 * 60;
-/// A further sign-in ends the oldest session.
+/// For each role. A further sign-in ends the oldest session of its role.
 const SESSIONS_MAX: usize = 256;
 
-/// Which kind of token was shown.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Role {
-    Admin,
-    Reader,
-}
-
-/// The secret of each session, its end in ms since the Unix epoch, and its role.
+/// The secret of each session, its end in ms since the Unix epoch, and its access.
 #[derive(Default)]
-pub(crate) struct Sessions(Mutex<VecDeque<(String, i64, Role)>>);
+pub(crate) struct Sessions(Mutex<VecDeque<(String, i64, Grant)>>);
 
 fn header(headers: &HeaderMap, name: impl axum::http::header::AsHeaderName) -> Option<&str> {
     headers.get(name)?.to_str().ok()
@@ -52,7 +47,7 @@ impl Sessions {
     pub(crate) fn begin(
         &self,
         headers: &HeaderMap,
-        role: Role,
+        grant: Grant,
         now_ms: i64,
     ) -> Result<String, String> {
         let mut random = [0; 32];
@@ -60,8 +55,12 @@ impl Sessions {
         let secret = URL_SAFE_NO_PAD.encode(random);
         let cookie = set_cookie(headers, &secret, LIFETIME_S);
         let mut sessions = self.0.lock();
-        sessions.push_front((secret, now_ms + LIFETIME_S * 1000, role));
-        sessions.truncate(SESSIONS_MAX);
+        sessions.retain(|it| !it.2.revoked.is_cancelled());
+        let mut of_role = (0..sessions.len()).filter(|at| sessions[*at].2.role == grant.role);
+        if let Some(oldest) = of_role.nth(SESSIONS_MAX - 1) {
+            sessions.remove(oldest);
+        }
+        sessions.push_front((secret, now_ms + LIFETIME_S * 1000, grant));
         Ok(cookie)
     }
 
@@ -73,10 +72,11 @@ impl Sessions {
         set_cookie(headers, "", 0)
     }
 
-    pub(crate) fn role(&self, headers: &HeaderMap, now_ms: i64) -> Option<Role> {
+    pub(crate) fn grant(&self, headers: &HeaderMap, now_ms: i64) -> Option<Grant> {
         headers.get(COOKIE)?;
-        let is_valid = |it: &&(String, i64, Role)| now_ms < it.1 && presents(headers, &it.0);
-        self.0.lock().iter().find(is_valid).map(|it| it.2)
+        let is_valid = |it: &&(String, i64, Grant)| now_ms < it.1 && presents(headers, &it.0);
+        let grant = self.0.lock().iter().find(is_valid)?.2.clone();
+        (!grant.revoked.is_cancelled()).then_some(grant)
     }
 }
 
@@ -93,15 +93,22 @@ pub(crate) fn is_same_origin(headers: &HeaderMap) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use tokio_util::sync::CancellationToken;
+
     use super::*;
+    use crate::tokens::Role;
 
     #[test]
     fn a_session_expires_after_twelve_hours() {
         let (sessions, mut headers) = (Sessions::default(), HeaderMap::new());
-        let cookie = sessions.begin(&headers, Role::Admin, 0).unwrap();
+        let (role, revoked) = (Role::Admin, CancellationToken::new());
+        let cookie = sessions
+            .begin(&headers, Grant { role, revoked }, 0)
+            .unwrap();
         let cookie = format!("other=1; {}", cookie.split(';').next().unwrap());
         headers.insert(COOKIE, cookie.parse().unwrap());
-        assert_eq!(sessions.role(&headers, 43_199_999), Some(Role::Admin));
-        assert_eq!(sessions.role(&headers, 43_200_000), None);
+        let role_at = |now_ms| sessions.grant(&headers, now_ms).map(|it| it.role);
+        assert_eq!(role_at(43_199_999), Some(Role::Admin));
+        assert_eq!(role_at(43_200_000), None);
     }
 }

@@ -12,7 +12,6 @@ use super::Console;
 use super::frame::{brand, document};
 use super::visit::Visit;
 use crate::Problem;
-use crate::session::Role;
 
 pub(super) const PATH: &str = "/ui/sign-in";
 pub(crate) const OUT: &str = "/ui/sign-out";
@@ -74,18 +73,15 @@ pub(super) async fn sign_in(
 ) -> Result<Response, Problem> {
     let sent: Form = serde_urlencoded::from_bytes(&body).unwrap_or_default();
     let (next, who) = (local(&sent.next), visit.who.as_deref().unwrap_or("unknown"));
-    let Some(token) = &app.token else {
+    let Some(tokens) = &app.tokens else {
         return Ok(Redirect::to(next).into_response());
     };
-    let role = if token.is(sent.token.trim()) {
-        Role::Admin
-    } else if app.read_tokens.iter().any(|it| it.is(sent.token.trim())) {
-        Role::Reader
-    } else {
-        tracing::warn!(who, "rejected a console sign-in with an invalid token");
+    let Some(grant) = tokens.grant(sent.token.trim()) else {
+        (app.wrong_sign_ins).log(app.txns.now_ms(), "a console sign-in", Some(who));
         return Ok(form(next, true));
     };
-    let cookie = app.sessions.begin(&headers, role, app.txns.now_ms());
+    let role = grant.role;
+    let cookie = app.sessions.begin(&headers, grant, app.txns.now_ms());
     let cookie = cookie.map_err(Problem::internal)?;
     tracing::info!(who, ?role, "signed in to the console");
     Ok(([(SET_COOKIE, cookie)], Redirect::to(next)).into_response())

@@ -86,7 +86,7 @@ pub(super) fn url<'a>(path: &str, query: impl IntoIterator<Item = (&'a str, &'a 
 
 impl Visit {
     pub(super) fn has_token(&self) -> bool {
-        self.console.app.token.is_some()
+        self.console.app.tokens.is_some()
     }
 
     pub(super) fn is_get(&self) -> bool {

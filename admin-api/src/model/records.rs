@@ -94,7 +94,8 @@ pub(crate) struct RecordList {
     pub(crate) last_stable_offset: i64,
     /// High watermark.
     pub(crate) high_watermark: i64,
-    /// True if `admin.record.contents.enable` is false.
+    /// True if `admin.record.contents.enable` is false, or the broker has an authorizer and no
+    /// admin token.
     pub(crate) contents_hidden: bool,
     /// The records, ordered by offset.
     pub(crate) records: Vec<Record>,

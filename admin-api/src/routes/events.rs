@@ -13,7 +13,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, Uri};
 use axum::response::{IntoResponse, Response};
 use coordinator::volume::format::HistoryLine;
-use futures_util::stream;
+use futures_util::{StreamExt as _, stream};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::transactions::Filter;
@@ -21,6 +21,7 @@ use crate::audit::Caller;
 use crate::listener::{Answering, Line};
 use crate::model::{HistoryEntry, TransitionEvent};
 use crate::peers::Query;
+use crate::tokens::Grant;
 use crate::{App, Problem};
 
 /// Open streams. Together with other requests they must leave connections for the probes.
@@ -174,6 +175,7 @@ impl Stream {
 pub(crate) async fn events(
     State(app): State<App>,
     caller: Option<Extension<ConnectInfo<Caller>>>,
+    grant: Option<Extension<Grant>>,
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
@@ -200,6 +202,8 @@ pub(crate) async fn events(
     let chunks = stream::unfold(stream, async |mut stream| {
         Some((Ok::<_, Infallible>(stream.next().await?), stream))
     });
+    let revoked = grant.map(|it| it.0.revoked).unwrap_or_default();
+    let chunks = chunks.take_until(revoked.cancelled_owned());
     Ok((
         [(CONTENT_TYPE, "text/event-stream")],
         Body::from_stream(chunks),

@@ -12,7 +12,6 @@ use crate::model::{AbortedList, AbortedRange, LsoView, Producer, Producers, Reco
 use crate::query::{Key, Page, Params, Segments, listed};
 use crate::{App, Problem};
 
-pub(crate) const SHOWS_CONTENTS: &str = "admin.record.contents.enable";
 const RECORDS_DEFAULT: usize = 50;
 const RECORDS_MAX: usize = 500;
 
@@ -217,7 +216,7 @@ pub(crate) async fn records(
         }
     }
     records.truncate(limit);
-    let contents_hidden = hides.is_some() || !app.enables(SHOWS_CONTENTS);
+    let contents_hidden = hides.is_some() || app.hides_contents();
     for record in &mut records {
         record.contents.take_if(|_| contents_hidden);
     }

@@ -194,7 +194,7 @@ impl Gateway {
         let admin = admin::serve(
             &env,
             admin_socket,
-            (shown, &security.config),
+            (shown, &config, &security),
             stop_admin.clone(),
         );
         peer_port.serve(&running, stop_admin.clone());

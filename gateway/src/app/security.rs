@@ -1,4 +1,4 @@
-//! Security at startup: the files on the volume, the first users, and reloading certificates.
+//! Security at startup: the files on the volume, the first users, and reloading files.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use super::boot::Running;
 use super::gateway::StartError;
 use crate::broker::Broker;
 use crate::config::Config;
+use crate::config::admin::TokenFiles;
 use crate::config::security::{SecurityConfig, initial_users};
 use crate::protocol::api::{ApiRequest, ApiResponse, RequestContext, Staged};
 use crate::security::Security;
@@ -25,7 +26,18 @@ pub(super) async fn start(
     let (broker, node) = (&running.broker, &running.node);
     let loaded = match node.follow_security().await {
         Ok(()) if node.security().credentials.is_none() => add_users(broker, config).await,
-        Ok(()) => Ok(()),
+        Ok(()) => {
+            if !config
+                .broker
+                .settings
+                .get("add.scram.file")
+                .value
+                .is_empty()
+            {
+                tracing::info!("add.scram.file is ignored because the cluster has had SCRAM users");
+            }
+            Ok(())
+        }
         Err(why) => Err(StartError::Volume(VolumeError::Io {
             path: format!("the security files in {}", config.data_dir.display()),
             what: "load",
@@ -41,7 +53,8 @@ pub(super) async fn start(
         tracing::warn!("there is no SCRAM user; create the first one with --add-scram-file");
     }
     let clock = Arc::clone(&broker.env().clock);
-    let security = Arc::new(Security::new(own, node.clone(), clock));
+    let tokens = TokenFiles::new(config, &own.read_tokens);
+    let security = Arc::new(Security::new(own, tokens, node.clone(), clock));
     broker.set_security(Arc::clone(&security));
     Ok(security)
 }
@@ -71,9 +84,9 @@ async fn add_users(broker: &Arc<Broker>, config: &Config) -> Result<(), StartErr
     Ok(())
 }
 
-/// Reloads key stores and trust stores when their files change, until `stop`.
+/// Reloads key stores, trust stores and tokens when their files change, until `stop`.
 pub(super) fn watch(broker: &Broker, security: &Arc<Security>, stop: CancellationToken) {
-    if security.config.all_tls().next().is_none() {
+    if security.config.all_tls().next().is_none() && security.tokens.is_none() {
         return;
     }
     let security = Arc::clone(security);
@@ -81,7 +94,8 @@ pub(super) fn watch(broker: &Broker, security: &Arc<Security>, stop: Cancellatio
         let pause = || stop.run_until_cancelled(security.clock.sleep(RELOAD_INTERVAL));
         while pause().await.is_some() {
             security.config.all_tls().for_each(|tls| tls.reload());
+            security.tokens.iter().for_each(TokenFiles::reload);
         }
     };
-    drop(broker.env().runtime.spawn_io("tls-reload", Box::pin(task)));
+    drop(broker.env().runtime.spawn_io("reload", Box::pin(task)));
 }

@@ -190,7 +190,8 @@ const KEYS: &[Key] = &[
         "admin.token.file",
         Kind::Text,
         "",
-        "A file that contains the bearer token for the admin port, 16 to 1024 bytes long.",
+        "A file that contains the bearer token for the admin port, 16 to 1024 bytes long. It is \
+         reloaded when it changes.",
     ),
     used(
         "admin.record.contents.enable",

@@ -5,6 +5,7 @@
 //! [`keys`] is the one table of keys. A wrong value is an error that says which key, where it came
 //! from and what is allowed; a known key without effect, and an unknown one, are warnings.
 
+pub(crate) mod admin;
 mod cluster;
 mod compaction;
 pub mod docs;
@@ -120,7 +121,7 @@ impl Config {
         ClusterConfig::new(settings)?;
         mirror::allowed_hosts(settings)?;
         let (store, data_dir) = store::parse(settings)?;
-        let admin_token = admin_token(settings)?;
+        let admin_token = admin::token(settings)?;
         let broker = broker(settings, log_dir(&store, &data_dir))?;
         let index_dir = match settings.get("index.dir").value.as_str() {
             "" => data_dir.join("index"),
@@ -131,7 +132,7 @@ impl Config {
         Ok(Self {
             broker_id: BrokerId(settings.number("node.id")?),
             listeners,
-            admin: admin(settings, admin_token.is_some())?,
+            admin: admin::address(settings, admin_token.is_some())?,
             admin_token,
             enable_faults: settings.is("enable.faults"),
             data_dir,
@@ -170,6 +171,7 @@ impl Config {
                 settings.warnings(),
                 &security.warnings,
                 &groups::warnings(settings),
+                admin::warning(settings).as_slice(),
             ]
             .concat(),
         })
@@ -291,38 +293,6 @@ fn queued_bytes(settings: &Settings, key: &str) -> Result<usize, ConfigError> {
         bytes => usize::try_from(bytes).ok(),
     };
     bytes.ok_or_else(|| settings.refuse(key, "-1 or at least 1048576"))
-}
-
-/// The token in the file that is named. It is not shown, wherever it comes from.
-fn admin_token(settings: &Settings) -> Result<Option<admin_api::Token>, ConfigError> {
-    let refuse = |why: String| settings.refuse("admin.token.file", why);
-    let path = settings.get("admin.token.file").value;
-    if path.is_empty() {
-        return Ok(None);
-    }
-    let text = read_text(Path::new(&path), 1)
-        .map_err(|error| refuse(format!("a readable token file; failed to read it: {error}")))?;
-    let token = admin_api::Token::new(&text);
-    token
-        .map(Some)
-        .map_err(|why| refuse(format!("a file that contains a valid token; {why}")))
-}
-
-fn admin(settings: &Settings, has_token: bool) -> Result<SocketAddr, ConfigError> {
-    let refuse = |why: &str| settings.refuse("admin.listen", why);
-    let text = settings.get("admin.listen").value;
-    let address = text
-        .to_socket_addrs()
-        .ok()
-        .and_then(|mut addresses| addresses.next())
-        .ok_or_else(|| refuse("HOST:PORT with a resolvable host"))?;
-    if !has_token && !address.ip().to_canonical().is_loopback() {
-        return Err(refuse(
-            "a loopback address, such as 127.0.0.1:9644, because the admin port has no \
-             authentication; set --admin-token-file to use another address",
-        ));
-    }
-    Ok(address)
 }
 
 /// This host's name, as the kernel knows it.

@@ -14,6 +14,7 @@ use store_adapter::runtime::Clock;
 
 pub(crate) use self::access::Access;
 pub(crate) use self::session::{Admission, Session};
+use crate::config::admin::TokenFiles;
 use crate::config::security::SecurityConfig;
 use crate::metrics::{LogLimit, SecurityMetrics};
 use crate::protocol::api::ConnectionContext;
@@ -27,6 +28,8 @@ const LOG_LINES: u64 = 100;
 #[derive(Debug)]
 pub(crate) struct Security {
     pub(crate) config: SecurityConfig,
+    /// Of the admin port.
+    pub(crate) tokens: Option<TokenFiles>,
     pub(crate) node: ClusterNode,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) metrics: SecurityMetrics,
@@ -48,13 +51,19 @@ impl Drop for SessionGuard {
 }
 
 impl Security {
-    pub(crate) fn new(config: SecurityConfig, node: ClusterNode, clock: Arc<dyn Clock>) -> Self {
+    pub(crate) fn new(
+        config: SecurityConfig,
+        tokens: Option<TokenFiles>,
+        node: ClusterNode,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
         let sasl = config.listeners.iter().filter_map(|it| it.sasl.as_ref());
         let sasl = sasl.flat_map(|it| &it.mechanisms).map(|it| it.name);
         let tls = config.listeners.iter().filter(|it| it.tls.is_some());
         Self {
             metrics: SecurityMetrics::new(sasl.chain(tls.map(|_| "SSL"))),
             config,
+            tokens,
             node,
             clock,
             sessions: RwLock::default(),
@@ -100,9 +109,10 @@ impl Security {
         }
     }
 
-    /// Why the ACLs, credentials or certificates in use may be out of date.
+    /// Why the ACLs, credentials, tokens or certificates in use may be out of date.
     pub(crate) fn problem(&self) -> Option<String> {
         let files = self.node.security().problem.clone();
+        let files = files.or_else(|| self.tokens.as_ref()?.problem());
         files.or_else(|| self.config.all_tls().find_map(|tls| tls.problem()))
     }
 }

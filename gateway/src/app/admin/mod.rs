@@ -26,9 +26,12 @@ use tokio_util::sync::CancellationToken;
 use super::gateway::StartError;
 use crate::broker::link::Link;
 use crate::broker::{Broker, Condition};
+use crate::config::Config;
+use crate::config::admin::needs_token;
 use crate::config::security::SecurityConfig;
 use crate::metrics::Metrics;
 use crate::protocol::request_budget::ByteBudget;
+use crate::security::Security;
 
 pub(crate) use transactions::Transactions;
 
@@ -259,13 +262,13 @@ pub(crate) fn bind(address: SocketAddr) -> Result<(TcpListener, SocketAddr), Sta
 pub(crate) fn serve(
     env: &Env,
     listener: TcpListener,
-    (parts, security): (Parts, &SecurityConfig),
+    (parts, config, security): (Parts, &Config, &Security),
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
-    on_thread(
-        env,
-        options(security).serve(listener, parts, stop.cancelled_owned()),
-    )
+    let mut options = options(&security.config);
+    options.tokens = security.tokens.as_ref().map(|it| it.tokens.clone());
+    options.needs_token = needs_token(&config.broker.settings);
+    on_thread(env, options.serve(listener, parts, stop.cancelled_owned()))
 }
 
 /// The same while there is no broker yet: `why` is told by `/readyz`.
@@ -288,7 +291,6 @@ pub(crate) fn serve_starting(
 
 fn options(security: &SecurityConfig) -> admin_api::Options {
     let mut options = admin_api::Options::default();
-    options.read_tokens.clone_from(&security.read_tokens);
     if let Some(tls) = security.admin_tls.clone() {
         options.tls = Some(Arc::new(move || tls.acceptor()));
     }

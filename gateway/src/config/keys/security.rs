@@ -181,6 +181,14 @@ pub(super) const KEYS: &[Key] = &[
         "admin.read.token.file",
         Kind::Text,
         "",
-        "A file of read-only tokens for the admin port, one per line.",
+        "A file of read-only tokens for the admin port, one per line. It is reloaded when it \
+         changes.",
+    ),
+    used(
+        "admin.anonymous.access.enable",
+        Kind::Bool,
+        "false",
+        "Whether an admin port without a token shows record contents and accepts actions even \
+         though `authorizer.class.name` is set.",
     ),
 ];

@@ -28,7 +28,9 @@ macro_rules! request {
 }
 
 mod acls;
+mod admin_port;
 mod sasl;
+mod secrets;
 mod state;
 mod table;
 

@@ -106,6 +106,8 @@ fn the_first_user_manages_the_others_and_stays_deleted() {
     );
     expect(0, &format!("user delete root {root}"));
     target.kill_and_restart();
+    let log = target.gateway(|it, _| it.log().unwrap());
+    assert_eq!(log.matches("add.scram.file is ignored").count(), 1);
     expect_text(
         3,
         &format!("user list {root}"),

@@ -1,0 +1,113 @@
+//! The tokens that are valid now, and the log of attempts with other ones.
+
+use std::sync::Arc;
+
+use parking_lot::{Mutex, RwLock};
+use tokio_util::sync::CancellationToken;
+
+use crate::Token;
+
+const LOG_WINDOW_MS: i64 = 10_000;
+/// Log lines in one window.
+const LOG_LINES: u64 = 20;
+
+/// Which kind of token was shown.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Role {
+    Admin,
+    Reader,
+}
+
+/// The access that a token gives. Sessions and event streams keep it, and end when it is revoked.
+#[derive(Debug, Clone)]
+pub(crate) struct Grant {
+    pub(crate) role: Role,
+    pub(crate) revoked: CancellationToken,
+}
+
+/// The tokens of a port, which can be replaced while it is served. Clones share them. Removing a
+/// token also ends its sessions and event streams.
+#[derive(Debug, Clone)]
+pub struct Tokens(Arc<RwLock<Vec<(Token, Grant)>>>);
+
+impl Tokens {
+    /// The admin token, and the tokens that may read everything and change nothing.
+    pub fn new(admin: Token, readers: &[Token]) -> Self {
+        let tokens = Self(Arc::default());
+        tokens.set(Role::Admin, &[admin]);
+        tokens.set_readers(readers);
+        tokens
+    }
+
+    /// Replaces the admin token. Without one, no caller is an administrator.
+    pub fn set_admin(&self, token: Option<&Token>) {
+        self.set(Role::Admin, token.cloned().as_slice());
+    }
+
+    /// Replaces the read-only tokens.
+    pub fn set_readers(&self, tokens: &[Token]) {
+        self.set(Role::Reader, tokens);
+    }
+
+    fn set(&self, role: Role, tokens: &[Token]) {
+        let mut all = self.0.write();
+        let gone = all.extract_if(.., |it| it.1.role == role && !tokens.contains(&it.0));
+        let removed = gone.map(|(_, grant)| grant.revoked.cancel()).count();
+        let kept = all.len();
+        for token in tokens {
+            if !all.iter().any(|it| it.1.role == role && it.0 == *token) {
+                let revoked = CancellationToken::new();
+                all.push((token.clone(), Grant { role, revoked }));
+            }
+        }
+        let added = all.len() - kept;
+        drop(all);
+        if added + removed > 0 {
+            tracing::info!(?role, added, removed, "loaded tokens for the admin port");
+        }
+    }
+
+    /// A token that has both roles is the admin token.
+    pub(crate) fn grant(&self, shown: &str) -> Option<Grant> {
+        let all = self.0.read();
+        let grants = all.iter().filter(|it| it.0.is(shown)).map(|it| &it.1);
+        grants.max_by_key(|it| it.role == Role::Admin).cloned()
+    }
+}
+
+/// Logs attempts with an invalid token, at a limited rate. Holds the current window and the number
+/// of attempts in it.
+#[derive(Debug, Default)]
+pub(crate) struct Rejections(Mutex<(i64, u64)>);
+
+impl Rejections {
+    /// `what` names the kind of attempt.
+    pub(crate) fn log(&self, now_ms: i64, what: &str, who: Option<&str>) {
+        let (count, who) = (self.count(now_ms), who.unwrap_or("unknown"));
+        if count <= LOG_LINES {
+            tracing::warn!(who, "rejected {what} with an invalid token");
+        } else if count == LOG_LINES + 1 {
+            tracing::warn!(
+                "many tokens were invalid; further messages are suppressed for a few seconds"
+            );
+        }
+    }
+
+    fn count(&self, now_ms: i64) -> u64 {
+        let (mut state, window) = (self.0.lock(), now_ms / LOG_WINDOW_MS);
+        *state = (window, if state.0 == window { state.1 + 1 } else { 1 });
+        state.1
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_window_counts_from_one() {
+        let rejections = Rejections::default();
+        let counts = [0, 9_999, 10_000, 10_001].map(|now_ms| rejections.count(now_ms));
+        assert_eq!(counts, [1, 2, 1, 2]);
+    }
+}

@@ -1,0 +1,129 @@
+//! Access to the admin port: its address, its token files, and what is open without a token.
+
+use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::path::{Path, PathBuf};
+
+use admin_api::{Token, Tokens};
+use parking_lot::Mutex;
+
+use super::{Config, ConfigError, Settings, read_text};
+
+const TOKEN_FILE: &str = "admin.token.file";
+const READ_TOKEN_FILE: &str = "admin.read.token.file";
+const ANONYMOUS_ACCESS: &str = "admin.anonymous.access.enable";
+
+/// The token in the file that is named. It is not shown, wherever it comes from.
+pub(super) fn token(settings: &Settings) -> Result<Option<Token>, ConfigError> {
+    let refuse = |why: String| settings.refuse(TOKEN_FILE, why);
+    let path = settings.get(TOKEN_FILE).value;
+    if path.is_empty() {
+        return Ok(None);
+    }
+    let text = read_text(Path::new(&path), 1)
+        .map_err(|error| refuse(format!("a readable token file; failed to read it: {error}")))?;
+    let token = Token::new(&text);
+    token
+        .map(Some)
+        .map_err(|why| refuse(format!("a file that contains a valid token; {why}")))
+}
+
+pub(super) fn address(settings: &Settings, has_token: bool) -> Result<SocketAddr, ConfigError> {
+    let refuse = |why: &str| settings.refuse("admin.listen", why);
+    let text = settings.get("admin.listen").value;
+    let address = text
+        .to_socket_addrs()
+        .ok()
+        .and_then(|mut addresses| addresses.next())
+        .ok_or_else(|| refuse("HOST:PORT with a resolvable host"))?;
+    if !has_token && !address.ip().to_canonical().is_loopback() {
+        return Err(refuse(
+            "a loopback address, such as 127.0.0.1:9644, because the admin port has no \
+             authentication; set --admin-token-file to use another address",
+        ));
+    }
+    Ok(address)
+}
+
+fn has_authorizer(settings: &Settings) -> bool {
+    !settings.get("authorizer.class.name").value.is_empty()
+}
+
+/// Whether record contents and actions need a token, because they would bypass the ACLs.
+pub(crate) fn needs_token(settings: &Settings) -> bool {
+    has_authorizer(settings) && !settings.is(ANONYMOUS_ACCESS)
+}
+
+/// The warning about an authorizer without an admin token.
+pub(super) fn warning(settings: &Settings) -> Option<String> {
+    let effect = if needs_token(settings) {
+        "so it hides record contents and rejects actions"
+    } else {
+        "so every local user can read all records and abort transactions"
+    };
+    (has_authorizer(settings) && settings.get(TOKEN_FILE).value.is_empty()).then(|| {
+        format!("ACLs do not cover the admin port and it has no token, {effect}; set {TOKEN_FILE}")
+    })
+}
+
+/// The tokens in effect, and the files that they are reloaded from.
+#[derive(Debug)]
+pub(crate) struct TokenFiles {
+    pub(crate) tokens: Tokens,
+    admin: Option<PathBuf>,
+    readers: Option<PathBuf>,
+    problem: Mutex<Option<String>>,
+}
+
+impl TokenFiles {
+    /// `None` if the port has no token.
+    pub(crate) fn new(config: &Config, readers: &[Token]) -> Option<Self> {
+        // A pipe can be read only once.
+        let file = |key| {
+            let path = PathBuf::from(config.broker.settings.get(key).value);
+            path.is_file().then_some(path)
+        };
+        Some(Self {
+            tokens: Tokens::new(config.admin_token.clone()?, readers),
+            admin: file(TOKEN_FILE),
+            readers: file(READ_TOKEN_FILE),
+            problem: Mutex::default(),
+        })
+    }
+
+    /// Puts exactly the valid tokens of each file into effect, so that a mistake in a file never
+    /// keeps a removed token alive. An unreadable file changes nothing. Blocks.
+    pub(crate) fn reload(&self) {
+        let admin = reload(self.admin.as_deref(), |text| {
+            let token = Token::new(text);
+            self.tokens.set_admin(token.as_ref().ok());
+            token.err()
+        });
+        let readers = reload(self.readers.as_deref(), |text| {
+            let mut parsed = text.split_whitespace().map(Token::new);
+            let valid: Vec<_> = parsed.clone().flatten().collect();
+            self.tokens.set_readers(&valid);
+            parsed.find_map(Result::err)
+        });
+        let problem = admin.or(readers);
+        let before = std::mem::replace(&mut *self.problem.lock(), problem.clone());
+        if let Some(error) = problem.filter(|it| Some(it) != before.as_ref()) {
+            tracing::error!(error, "failed to reload a token file");
+        }
+    }
+
+    /// What is wrong with a file.
+    pub(crate) fn problem(&self) -> Option<String> {
+        self.problem.lock().clone()
+    }
+}
+
+/// Returns what is wrong with the file. `apply` returns why a token in it is invalid.
+fn reload(path: Option<&Path>, apply: impl FnOnce(&str) -> Option<String>) -> Option<String> {
+    let name = path?.display();
+    match read_text(path?, 1) {
+        Ok(text) => apply(&text).map(|why| format!("{name} has an invalid token: {why}")),
+        Err(error) => Some(format!(
+            "failed to read {name}, so its tokens stay valid: {error}"
+        )),
+    }
+}
