@@ -1,0 +1,44 @@
+//! TLS for every port and every client: the algorithms, and which certificates are trusted.
+
+mod certificate;
+mod curves;
+mod trust;
+mod verifiers;
+
+use rustls::crypto::{self, CryptoProvider};
+use rustls::{SupportedProtocolVersion, version};
+
+pub use self::verifiers::{ClientVerifier, Verifier};
+
+/// The cryptography of every TLS connection.
+pub fn provider() -> CryptoProvider {
+    CryptoProvider {
+        signature_verification_algorithms: *curves::ALGORITHMS,
+        ..ring()
+    }
+}
+
+#[allow(
+    deprecated,
+    reason = "the post-quantum provider takes minutes to build"
+)]
+fn ring() -> CryptoProvider {
+    crypto::ring::default_provider()
+}
+
+/// The provider with only the cipher suites that have these IANA names; all if there is no name.
+pub fn provider_with_suites(names: &[&str]) -> CryptoProvider {
+    let mut provider = provider();
+    provider.cipher_suites.retain(|suite| {
+        let name = suite.suite().as_str().unwrap_or_default();
+        names.is_empty() || names.contains(&&*name.replace("TLS13_", "TLS_"))
+    });
+    provider
+}
+
+/// The supported versions among names such as `TLSv1.3`; all if there is no name.
+pub fn versions(names: &[&str]) -> Vec<&'static SupportedProtocolVersion> {
+    let all = [("TLSv1.3", &version::TLS13), ("TLSv1.2", &version::TLS12)].into_iter();
+    let enabled = all.filter(|it| names.is_empty() || names.contains(&it.0));
+    enabled.map(|it| it.1).collect()
+}
