@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use regex_automata::PatternID;
 use regex_automata::meta::Regex;
 use x509_cert::Certificate;
 use x509_cert::attr::AttributeTypeAndValue;
@@ -62,7 +63,14 @@ fn attribute(attribute: &AttributeTypeAndValue) -> Option<String> {
 enum Rule {
     Default,
     /// A pattern, its replacement, and `L` or `U` to change the case.
-    Replace(Regex, String, Option<char>),
+    Replace(Regex, Vec<Piece>, Option<char>),
+}
+
+/// A part of a replacement.
+#[derive(Debug)]
+enum Piece {
+    Literal(char),
+    Group(usize),
 }
 
 /// The rules, of which the first that matches applies.
@@ -81,7 +89,8 @@ fn until_slash(text: &str) -> Option<(&str, &str)> {
 }
 
 impl Rules {
-    /// `None` if a rule is malformed, or its pattern needs look-around or backreferences.
+    /// `None` if a rule is malformed, its pattern needs look-around or backreferences, or its
+    /// replacement is one that Kafka fails to apply.
     pub fn parse(mut text: &str) -> Option<Self> {
         let mut rules = Vec::new();
         loop {
@@ -98,7 +107,8 @@ impl Rules {
             let (replacement, rest) = until_slash(rest)?;
             let case = rest.chars().next().filter(|c| matches!(c, 'L' | 'U'));
             let pattern = Regex::new(&format!(r"\A(?:{pattern})\z")).ok()?;
-            rules.push(Rule::Replace(pattern, replacement.to_owned(), case));
+            let pieces = pieces(replacement, &pattern)?;
+            rules.push(Rule::Replace(pattern, pieces, case));
             text = rest.strip_prefix(['L', 'U']).unwrap_or(rest);
         }
     }
@@ -119,24 +129,47 @@ impl Rules {
     }
 }
 
-/// Fills in `$0` to `$9`. As in Kafka, a reference to no group stays as it is.
-fn replace(pattern: &Regex, replacement: &str, subject: &str) -> Option<String> {
+/// Parses a replacement as Java does, with `$1` and `${name}`.
+fn pieces(replacement: &str, pattern: &Regex) -> Option<Vec<Piece>> {
+    let groups = pattern.group_info();
+    let count = groups.group_len(PatternID::ZERO);
+    let (mut pieces, mut chars) = (Vec::new(), replacement.chars().peekable());
+    let digit = |c: &char| Some(c.to_digit(10)? as usize);
+    while let Some(c) = chars.next() {
+        pieces.push(match c {
+            '\\' => Piece::Literal(chars.next()?),
+            '$' if chars.next_if_eq(&'{').is_some() => {
+                let name: String = std::iter::from_fn(|| chars.next_if(|c| *c != '}')).collect();
+                chars.next()?;
+                Piece::Group(groups.to_index(PatternID::ZERO, &name)?)
+            }
+            // Kafka keeps a number that is too large as text, if the pattern has any group.
+            '$' if count > 1 && chars.peek().and_then(digit)? >= count => Piece::Literal(c),
+            '$' => {
+                let mut group = digit(&chars.next()?).filter(|it| *it < count)?;
+                while let Some(longer) = chars.peek().and_then(digit).map(|it| group * 10 + it)
+                    && longer < count
+                {
+                    group = longer;
+                    chars.next();
+                }
+                Piece::Group(group)
+            }
+            _ => Piece::Literal(c),
+        });
+    }
+    Some(pieces)
+}
+
+fn replace(pattern: &Regex, replacement: &[Piece], subject: &str) -> Option<String> {
     let mut groups = pattern.create_captures();
     pattern.captures(subject, &mut groups);
     groups.get_match()?;
-    let (mut name, mut chars) = (String::new(), replacement.chars().peekable());
-    while let Some(c) = chars.next() {
-        let group = chars
-            .peek()
-            .and_then(|it| it.to_digit(10))
-            .map(|it| it as usize);
-        match (c, group.filter(|it| *it < groups.group_len())) {
-            ('\\', _) => name.extend(chars.next()),
-            ('$', Some(group)) => {
-                chars.next();
-                name.extend(groups.get_group(group).map(|span| &subject[span]));
-            }
-            _ => name.push(c),
+    let mut name = String::new();
+    for piece in replacement {
+        match *piece {
+            Piece::Literal(c) => name.push(c),
+            Piece::Group(group) => name.extend(groups.get_group(group).map(|it| &subject[it])),
         }
     }
     Some(name)
@@ -162,6 +195,27 @@ mod tests {
         assert_eq!(Rules::parse("RULE:CN=a/b/").unwrap().apply("CN=ab"), None);
         for text in ["RULE:a/b", "RULE:(?!a)/b/", "RULE:a/b/X", "default"] {
             assert!(Rules::parse(text).is_none(), "{text}");
+        }
+    }
+
+    #[test]
+    fn replacements_refer_to_groups_as_in_java() {
+        let apply = |pattern: &str, replacement: &str| {
+            Rules::parse(&format!("RULE:{pattern}/{replacement}/"))?.apply("CN=abcdefghij")
+        };
+        let (named, ten) = ("CN=(?<cn>a)(x)?.*", format!("CN={}", "(.)".repeat(10)));
+        for (pattern, replacement, name) in [
+            (named, "${cn}-$1$2", Some("a-a")),
+            (named, r"\${cn}$3$10", Some("${cn}$3a0")),
+            (&ten, "$10$11", Some("ja1")),
+            (named, "${ou}", None),
+            (named, "${cn", None),
+            (named, "$cn", None),
+            (named, "a$", None),
+            ("CN=.*", "$1", None),
+        ] {
+            let applied = apply(pattern, replacement);
+            assert_eq!(applied.as_deref(), name, "{replacement}");
         }
     }
 }
