@@ -13,6 +13,17 @@ const REAUTH: &str = "connections.max.reauth.ms";
 /// Bitnami's image translates this variable; Kafka does not know it.
 pub(super) const BITNAMI_CLIENT_AUTH: &str = "tls.client.auth";
 
+/// The keys that may have a mechanism's prefix after that of their listener.
+const OF_MECHANISM: [&str; 2] = ["sasl.jaas.config", REAUTH];
+/// Those prefixes, dotted.
+const MECHANISMS: [&str; 5] = [
+    "plain.",
+    "scram.sha.256.",
+    "scram.sha.512.",
+    "gssapi.",
+    "oauthbearer.",
+];
+
 /// Keys that only a client uses, that belong to a mechanism that cannot be enabled, or that choose
 /// between equivalent parts of Java. They change nothing about who is admitted.
 const HARMLESS: &[&str] = &[
@@ -175,7 +186,12 @@ impl Given {
                 });
             // `sasl.ssl.x` may be a key of SASL or of SASL_SSL.
             let base = supported(name).unwrap_or_default();
-            let keys = keys.filter(|(key, _)| key.ends_with(base));
+            // What remains of a longer listener name must not pass for a mechanism.
+            let fits = |prefix: &str| {
+                let is_mechanism = OF_MECHANISM.contains(&base) && MECHANISMS.contains(&prefix);
+                base.is_empty() || prefix.is_empty() || is_mechanism
+            };
+            let keys = keys.filter(|(key, _)| key.strip_suffix(base).is_some_and(fits));
             match keys.min_by_key(|(key, _)| key.len()) {
                 Some((key, scope)) => drop(scope.own.0.insert(key.to_owned(), entry.clone())),
                 None => strays.push(entry.name.as_str()),
@@ -206,6 +222,20 @@ impl Scope {
 
     pub(super) fn has_own(&self, key: &str) -> bool {
         self.own.0.contains_key(key)
+    }
+
+    /// Whether it has a value, even one that cannot be resolved.
+    pub(super) fn is_set(&self, key: &str) -> bool {
+        !matches!(self.get(key), Ok(None))
+    }
+
+    /// The supported keys of a family that have this listener's prefix and a value, as written.
+    pub(super) fn own_keys(&self, family: &str) -> impl Iterator<Item = &str> {
+        let own = self.own.0.values().filter(move |entry| {
+            let key = supported(&dotted(&entry.name)).unwrap_or_default();
+            key.starts_with(family) && !["", "none"].contains(&&*entry.setting.value)
+        });
+        own.map(|entry| entry.name.as_str())
     }
 
     fn entry(&self, key: &str) -> Option<&Entry> {

@@ -12,6 +12,8 @@ use p12_keystore::Pkcs12Archive;
 use pkcs8::EncryptedPrivateKeyInfoRef;
 use pkcs8::der::{self, AnyRef, Decode as _, Reader as _};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA1_OUTPUT_LEN, digest};
+use rustls::pki_types::PrivateKeyDer;
+use rustls::sign::CertifiedKey;
 
 const JKS_MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 const FILE_LEN_MAX: u64 = 8 << 20;
@@ -29,7 +31,8 @@ pub struct Store {
     pub key: Option<Vec<u8>>,
 }
 
-/// The passwords of a store and of its key. Without the latter, keys are not read.
+/// The passwords of a store and of its key. Without the latter it is read as a trust store: keys
+/// are not decrypted and, as in Java, a key's entry adds its certificate but not that one's issuers.
 pub type Passwords<'a> = (Option<&'a str>, Option<&'a str>);
 
 impl Store {
@@ -49,6 +52,29 @@ impl Store {
         let completed = pair.and_then(|(key, certificate)| with_public_key(key, certificate));
         self.key = completed.or(self.key.take());
         Ok(())
+    }
+
+    /// The key with its certificates. Unlike rustls, it accepts the X.509 version 1 certificates
+    /// that many guides for Kafka create.
+    ///
+    /// # Errors
+    /// Text that completes "it must be a key store with".
+    pub fn into_identity(self) -> Result<CertifiedKey, &'static str> {
+        use x509_cert::der::{Decode as _, Encode as _};
+        let (Some(key), Some(own)) = (self.key, self.certificates.first()) else {
+            return Err("a private key and its certificate, because TLS is in use");
+        };
+        let keys = store_adapter::tls::provider().key_provider;
+        let key = PrivateKeyDer::try_from(key).ok();
+        let key = key.and_then(|key| keys.load_private_key(key).ok());
+        let key = key.ok_or("an RSA key of 2048 to 4096 bits, or a P-256, P-384 or Ed25519 key")?;
+        let own = x509_cert::Certificate::from_der(own).map_err(|_| "a well-formed certificate")?;
+        let public = own.tbs_certificate().subject_public_key_info().to_der();
+        if (key.public_key()).is_some_and(|it| Some(it.to_vec()) != public.ok()) {
+            return Err("the key's own certificate first");
+        }
+        let chain = self.certificates.into_iter().map(Into::into);
+        Ok(CertifiedKey::new(chain.collect(), key))
     }
 }
 
@@ -139,6 +165,9 @@ fn pkcs12(bytes: &[u8], (password, key_password): Passwords<'_>) -> Result<Store
     let key = archive.keys.first();
     let id = key.and_then(|key| Some(key.local_key_id.clone()?.0));
     archive.certs.sort_by_key(|bag| bag.local_key_id != id);
+    if key_password.is_none() && id.is_some() {
+        (archive.certs).retain(|bag| bag.trusted || bag.local_key_id.is_some());
+    }
     Ok(Store {
         certificates: archive
             .certs
@@ -173,6 +202,8 @@ fn jks(bytes: &[u8], (password, key_password): Passwords<'_>) -> Result<Store> {
                 if let (None, Some(password)) = (&store.key, key_password) {
                     store.key = Some(jks_key(key, password)?);
                     store.certificates.splice(..0, chain);
+                } else if key_password.is_none() {
+                    store.certificates.extend(chain.into_iter().take(1));
                 } else {
                     store.certificates.extend(chain);
                 }

@@ -123,11 +123,14 @@ impl SecurityConfig {
             let known: Vec<_> = known.chain(controllers.split(',').map(str::trim)).collect();
             settings.security.reject_stray_client_auth(&known)?;
         }
+        scopes.last().map(reject_admin_client_auth).transpose()?;
+        let mut warnings = warnings(settings, &all, &strays);
+        warnings.extend(unused_keys(&scopes, &all, admin_scope.is_some()));
         if Path::new(&settings.get(SCRAM_FILE).value).exists() {
             initial_users(settings)?;
         }
         Ok(Self {
-            warnings: warnings(settings, &all, &strays),
+            warnings,
             listeners: all,
             authorizer,
             failure_delay: Duration::from_millis(delay),
@@ -169,6 +172,31 @@ fn warnings(settings: &Settings, listeners: &[ListenerSecurity], strays: &[&str]
     all.into_iter().map(line).collect()
 }
 
+/// Warnings about keys with the prefix of a port that does not use their protocol. The last scope
+/// is the admin port's.
+fn unused_keys(scopes: &[Scope], listeners: &[ListenerSecurity], admin_tls: bool) -> Vec<String> {
+    let uses = listeners.iter();
+    let uses = uses.map(|it| (it.tls.is_some(), it.sasl.is_some()));
+    let mut all = Vec::new();
+    for (scope, (tls, sasl)) in scopes.iter().zip(uses.chain([(admin_tls, false)])) {
+        for (family, protocol, is_used) in [("ssl.", "TLS", tls), ("sasl.", "SASL", sasl)] {
+            let line = |key| format!("{key} is ignored because that port does not use {protocol}");
+            all.extend(scope.own_keys(family).filter(|_| !is_used).map(line));
+        }
+    }
+    all
+}
+
+/// Ignoring this key would leave the port open to clients without a certificate.
+fn reject_admin_client_auth(scope: &Scope) -> Result<(), ConfigError> {
+    let key = "ssl.client.auth";
+    if scope.has_own(key) && (scope.get(key)?).is_some_and(|it| !it.eq_ignore_ascii_case("none")) {
+        let allowed = "none: the admin port checks no client certificates, so set admin.token.file";
+        return Err(scope.refuse(key, allowed));
+    }
+    Ok(())
+}
+
 /// The listener name under which the admin port has its own TLS keys.
 const ADMIN_PORT: &str = "admin_port";
 const SCRAM_FILE: &str = "add.scram.file";
@@ -199,7 +227,8 @@ impl ListenerSecurity {
         };
         let key = "ssl.principal.mapping.rules";
         let rules = Rules::parse(scope.get(key)?.unwrap_or("DEFAULT")).ok_or_else(|| {
-            let allowed = "a list of DEFAULT and RULE:PATTERN/REPLACEMENT/, without look-around";
+            let allowed = "a list of DEFAULT and RULE:PATTERN/REPLACEMENT/, without look-around, \
+                           and in which each $ of a replacement is escaped or refers to a group";
             scope.refuse(key, allowed)
         })?;
         Ok(Self {

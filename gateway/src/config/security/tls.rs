@@ -4,15 +4,15 @@ use std::fmt;
 use std::sync::Arc;
 
 use parking_lot::RwLock;
-use rustls::crypto::CryptoProvider;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
-use rustls::server::WebPkiClientVerifier;
+use rustls::ServerConfig;
+use rustls::pki_types::UnixTime;
+use rustls::server::NoClientAuth;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{RootCertStore, ServerConfig, SupportedProtocolVersion, version};
+use store_adapter::tls::{ClientVerifier, provider_with_suites, versions};
 use tokio_rustls::TlsAcceptor;
 use x509_cert::Certificate;
-use x509_cert::der::{DateTime, Decode as _, Encode as _};
+use x509_cert::der::{DateTime, Decode as _};
 
 use super::given::{BITNAMI_CLIENT_AUTH, Scope};
 use super::keystore::{self, Passwords, Store};
@@ -107,18 +107,20 @@ fn files(scope: &Scope) -> Files {
 }
 
 fn load(scope: &Scope, client_auth: ClientAuth, files: Files) -> Result<Loaded, ConfigError> {
-    let provider = Arc::new(provider(scope)?);
-    let builder = ServerConfig::builder_with_provider(Arc::clone(&provider));
-    let builder = builder
-        .with_protocol_versions(&versions(scope)?)
-        .map_err(|_| {
-            let allowed =
-                "a list with an AES-GCM or ChaCha20 suite for one of ssl.enabled.protocols";
-            scope.refuse("ssl.cipher.suites", allowed)
-        })?;
-    let (identity, expires) = identity(scope, &provider)?;
+    // The lists of suites and versions only restrict, so a weak entry is left out.
+    let provider = provider_with_suites(&scope.list("ssl.cipher.suites")?);
+    let versions = versions(&scope.list("ssl.enabled.protocols")?);
+    if versions.is_empty() {
+        return Err(scope.refuse("ssl.enabled.protocols", "a list with TLSv1.2 or TLSv1.3"));
+    }
+    let builder = ServerConfig::builder_with_provider(Arc::new(provider));
+    let builder = builder.with_protocol_versions(&versions).map_err(|_| {
+        let allowed = "a list with an AES-GCM or ChaCha20 suite for one of ssl.enabled.protocols";
+        scope.refuse("ssl.cipher.suites", allowed)
+    })?;
+    let (identity, expires) = identity(scope)?;
     let config = builder
-        .with_client_cert_verifier(verifier(scope, client_auth, provider)?)
+        .with_client_cert_verifier(verifier(scope, client_auth)?)
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(identity)));
     Ok(Loaded {
         config: Arc::new(config),
@@ -128,33 +130,25 @@ fn load(scope: &Scope, client_auth: ClientAuth, files: Files) -> Result<Loaded, 
     })
 }
 
-/// The lists of suites and versions only restrict, so a weak entry is left out.
-fn provider(scope: &Scope) -> Result<CryptoProvider, ConfigError> {
-    let (mut provider, allowed) = (
-        store_adapter::tls::provider(),
-        scope.list("ssl.cipher.suites")?,
-    );
-    provider.cipher_suites.retain(|suite| {
-        let name = suite.suite().as_str().unwrap_or_default();
-        allowed.is_empty() || allowed.contains(&&*name.replace("TLS13_", "TLS_"))
-    });
-    Ok(provider)
-}
-
-fn versions(scope: &Scope) -> Result<Vec<&'static SupportedProtocolVersion>, ConfigError> {
-    let (key, all) = (
-        "ssl.enabled.protocols",
-        [("TLSv1.3", &version::TLS13), ("TLSv1.2", &version::TLS12)],
-    );
-    let allowed = scope.list(key)?;
-    let enabled = all
-        .iter()
-        .filter(|it| allowed.is_empty() || allowed.contains(&it.0));
-    let enabled: Vec<_> = enabled.map(|it| it.1).collect();
-    if enabled.is_empty() {
-        return Err(scope.refuse(key, "a list with TLSv1.2 or TLSv1.3"));
+/// Fails if a store is given both as a file, by the first key, and as text. Otherwise a listener's
+/// own store would be merged with the global one.
+fn reject_two_sources(scope: &Scope, keys: &[&str]) -> Result<(), ConfigError> {
+    let file = keys[0];
+    for text in &keys[1..] {
+        if scope.is_set(file) && scope.is_set(text) {
+            let (kept, other) = if scope.has_own(file) {
+                (file, *text)
+            } else {
+                (*text, file)
+            };
+            let allowed = format!(
+                "unset, because {kept} is set; to unset it for one listener, set \
+                 listener.name.NAME.{other} to an empty value"
+            );
+            return Err(scope.refuse(other, allowed));
+        }
     }
-    Ok(enabled)
+    Ok(())
 }
 
 /// What these keys hold, and the first of them that is set.
@@ -179,12 +173,7 @@ fn store(
     Ok((store, first.unwrap_or(keys[0])))
 }
 
-/// rustls would reject the X.509 version 1 certificates that many guides for Kafka create, so the
-/// key is compared here.
-fn identity(
-    scope: &Scope,
-    provider: &CryptoProvider,
-) -> Result<(CertifiedKey, DateTime), ConfigError> {
+fn identity(scope: &Scope) -> Result<(CertifiedKey, DateTime), ConfigError> {
     let password = scope.get("ssl.keystore.password")?;
     let key_password = scope.get("ssl.key.password")?.or(password).or(Some(""));
     let (store, name) = store(
@@ -192,52 +181,34 @@ fn identity(
         (&KEYSTORE, "ssl.keystore.type"),
         (password, key_password),
     )?;
+    reject_two_sources(scope, &KEYSTORE)?;
     let refuse = |why: &str| scope.refuse(name, format!("a key store with {why}"));
-    let (Some(key), Some(own)) = (store.key, store.certificates.first()) else {
-        return Err(refuse(
-            "a private key and its certificate, because TLS is in use",
-        ));
-    };
-    let key = PrivateKeyDer::try_from(key).ok();
-    let key = key.and_then(|key| provider.key_provider.load_private_key(key).ok());
-    let key = key.ok_or_else(|| {
-        refuse("an RSA key of 2048 to 4096 bits, or a P-256, P-384 or Ed25519 key")
-    })?;
-    let own = Certificate::from_der(own).map_err(|_| refuse("a well-formed certificate"))?;
-    let own = own.tbs_certificate();
-    let public = own.subject_public_key_info().to_der().ok();
-    if key
-        .public_key()
-        .is_some_and(|it| Some(it.to_vec()) != public)
-    {
-        return Err(refuse("the key's own certificate first"));
-    }
-    let expires = own.validity().not_after.to_date_time();
+    let identity = store.into_identity().map_err(refuse)?;
+    let own = identity.cert.first();
+    let own = own.and_then(|it| Certificate::from_der(it).ok());
+    let own = own.ok_or_else(|| refuse("a well-formed certificate"))?;
+    let expires = own.tbs_certificate().validity().not_after.to_date_time();
     if has_passed(expires) {
         return Err(refuse(&format!(
             "a valid certificate, but its certificate expired at {expires}"
         )));
     }
-    let chain = store.certificates.into_iter().map(Into::into);
-    Ok((CertifiedKey::new(chain.collect(), key), expires))
+    Ok((identity, expires))
 }
 
 fn verifier(
     scope: &Scope,
     client_auth: ClientAuth,
-    provider: Arc<CryptoProvider>,
 ) -> Result<Arc<dyn ClientCertVerifier>, ConfigError> {
+    reject_two_sources(scope, &TRUSTSTORE)?;
     if client_auth == ClientAuth::None {
-        return Ok(WebPkiClientVerifier::no_client_auth());
+        return Ok(Arc::new(NoClientAuth));
     }
     let passwords = (scope.get("ssl.truststore.password")?, None);
     let (store, name) = store(scope, (&TRUSTSTORE, "ssl.truststore.type"), passwords)?;
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(store.certificates.into_iter().map(CertificateDer::from));
-    let mut builder = WebPkiClientVerifier::builder_with_provider(roots.into(), provider);
-    if client_auth == ClientAuth::Requested {
-        builder = builder.allow_unauthenticated();
-    }
+    let trusted = store.certificates.into_iter().map(Into::into).collect();
+    let verifier = ClientVerifier::new(trusted, client_auth == ClientAuth::Required);
     let allowed = "a trust store with a certificate, because ssl.client.auth is set";
-    builder.build().map_err(|_| scope.refuse(name, allowed))
+    let verifier = verifier.ok_or_else(|| scope.refuse(name, allowed))?;
+    Ok(Arc::new(verifier))
 }

@@ -38,7 +38,8 @@ impl Security {
         first.trim().rsplit("://").next()
     }
 
-    /// Reads the file, and the key and certificate files that it names. Other keys are ignored.
+    /// Reads the file, and the key and certificate files that it names. Keys that are not
+    /// about TLS or SASL are ignored.
     pub(crate) fn read(path: &str) -> Result<Self, String> {
         let text = read_text(Path::new(path), 1).map_err(|error| error.to_string())?;
         Self::parse(&text)
@@ -100,6 +101,25 @@ impl Properties {
     fn get(&self, keys: &[&str]) -> Option<&str> {
         let mut values = keys.iter().filter_map(|key| Some(self.0.get(*key)?.trim()));
         values.find(|value| !value.is_empty())
+    }
+
+    fn list(&self, key: &str) -> Vec<&str> {
+        let items = self.get(&[key]).unwrap_or_default().split(',');
+        items.map(str::trim).filter(|it| !it.is_empty()).collect()
+    }
+
+    /// Fails for a key of this family that has a value and would be ignored.
+    fn reject_unsupported(
+        &self,
+        family: &str,
+        is_known: impl Fn(&str) -> bool,
+    ) -> Result<(), String> {
+        let is_ignored = |key: &&String| key.starts_with(family) && !is_known(key);
+        let mut ignored = self.0.keys().filter(is_ignored);
+        match ignored.find(|key| self.get(&[key]).is_some()) {
+            Some(key) => Err(format!("{key} is not supported; correct or remove it")),
+            None => Ok(()),
+        }
     }
 }
 

@@ -15,6 +15,22 @@ use crate::output::{check, check_said};
 /// Kafka allows 4,096 to 16,384 iterations. The upper bound here only limits the time spent.
 const ITERATIONS: std::ops::RangeInclusive<u32> = 4096..=1_000_000;
 
+/// Prefixes of the keys that are applied, and of those that belong to other mechanisms or brokers.
+const KNOWN: [&str; 12] = [
+    "sasl.jaas.config",
+    "sasl.mechanism",
+    "sasl.password",
+    "sasl.username",
+    "sasl.enabled.mechanisms",
+    "sasl.kerberos.",
+    "sasl.login.connect.",
+    "sasl.login.read.",
+    "sasl.login.refresh.",
+    "sasl.login.retry.",
+    "sasl.oauthbearer.",
+    "sasl.server.",
+];
+
 #[derive(Clone)]
 pub(in crate::client) struct Sasl {
     mechanism: &'static str,
@@ -39,7 +55,13 @@ impl Sasl {
         if scram.is_none() && !named.eq_ignore_ascii_case("PLAIN") {
             return Err("sasl.mechanism must be PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512".into());
         }
+        properties.reject_unsupported("sasl.", |key| KNOWN.iter().any(|it| key.starts_with(it)))?;
         let (_, jaas) = jaas::parse(properties.get(&["sasl.jaas.config"]).unwrap_or_default());
+        if (jaas.get("tokenauth")).is_some_and(|it| it.eq_ignore_ascii_case("true")) {
+            return Err(
+                "sasl.jaas.config has tokenauth, but delegation tokens are not supported".into(),
+            );
+        }
         let option = |name: &str| {
             let own = properties
                 .get(&[&format!("sasl.{name}")])

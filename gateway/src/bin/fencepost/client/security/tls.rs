@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use gateway::config::keystore::{Passwords, Store};
 use rustls::ClientConfig;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use store_adapter::tls::{Verifier, provider};
+use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::sign::SingleCertAndKey;
+use store_adapter::tls::{Verifier, provider_with_suites, versions};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -14,11 +15,56 @@ use tokio_rustls::client::TlsStream;
 use super::Properties;
 use crate::output::Failure;
 
+/// The keys of Java's stores: a file, and the text that may replace it. librdkafka's keys follow.
+const KEYSTORE: [&[&str]; 2] = [
+    &[
+        "ssl.keystore.location",
+        "ssl.keystore.certificate.chain",
+        "ssl.keystore.key",
+    ],
+    &[
+        "ssl.certificate.location",
+        "ssl.certificate.pem",
+        "ssl.key.location",
+        "ssl.key.pem",
+    ],
+];
+const TRUSTSTORE: [&[&str]; 2] = [
+    &["ssl.truststore.location", "ssl.truststore.certificates"],
+    &["ssl.ca.location", "ssl.ca.pem"],
+];
+/// The other keys that are applied.
+const APPLIED: [&str; 8] = [
+    "ssl.cipher.suites",
+    "ssl.enabled.protocols",
+    "ssl.endpoint.identification.algorithm",
+    "ssl.key.password",
+    "ssl.keystore.password",
+    "ssl.keystore.type",
+    "ssl.truststore.password",
+    "ssl.truststore.type",
+];
+/// Keys that only a broker uses, or that choose between equivalent parts of Java or OpenSSL.
+const HARMLESS: [&str; 9] = [
+    "ssl.ca.certificate.stores",
+    "ssl.client.auth",
+    "ssl.keymanager.algorithm",
+    "ssl.principal.mapping.rules",
+    "ssl.protocol",
+    "ssl.provider",
+    "ssl.providers",
+    "ssl.secure.random.implementation",
+    "ssl.trustmanager.algorithm",
+];
+
 #[derive(Debug, Clone)]
 pub(in crate::client) struct Tls(Arc<ClientConfig>);
 
 impl Tls {
     pub(super) fn new(properties: &Properties) -> Result<Self, String> {
+        let known = [&KEYSTORE[..], &TRUSTSTORE, &[&APPLIED, &HARMLESS]].concat();
+        let known = known.concat();
+        properties.reject_unsupported("ssl.", |key| known.contains(&key))?;
         let config = config(properties).map_err(|error| format!("{error:#}"))?;
         Ok(Self(Arc::new(config)))
     }
@@ -57,7 +103,7 @@ fn advice(error: &str) -> &'static str {
         ),
         (
             "not valid for",
-            "; the name must be a subject alternative name, as the CN is ignored",
+            "; reissue it with the host as a subject alternative name",
         ),
         ("UnsupportedCertVersion", "; reissue it as X.509 version 3"),
         ("eof", "; check that the listener uses TLS"),
@@ -77,44 +123,41 @@ fn config(properties: &Properties) -> Result<ClientConfig> {
     let mut verifier = Verifier::new(trusted(properties)?);
     verifier.checks_chain = !is("enable.ssl.certificate.verification", &["false"]);
     verifier.checks_name = !is("ssl.endpoint.identification.algorithm", &["", "none"]);
-    let builder = ClientConfig::builder_with_provider(Arc::new(provider()))
-        .with_safe_default_protocol_versions()?
+    for key in ["ssl.keystore.type", "ssl.truststore.type"] {
+        ensure!(
+            properties.get(&[key]).is_none() || is(key, &["jks", "pkcs12", "pem"]),
+            "{key} must be JKS, PKCS12 or PEM"
+        );
+    }
+    let versions = versions(&properties.list("ssl.enabled.protocols"));
+    ensure!(
+        !versions.is_empty(),
+        "ssl.enabled.protocols must be a list with TLSv1.2 or TLSv1.3"
+    );
+    let provider = provider_with_suites(&properties.list("ssl.cipher.suites"));
+    let builder = ClientConfig::builder_with_provider(Arc::new(provider))
+        .with_protocol_versions(&versions)
+        .ok()
+        .context(
+            "ssl.cipher.suites must be a list with an AES-GCM or ChaCha20 suite for one of \
+             ssl.enabled.protocols, by names such as TLS_AES_256_GCM_SHA384",
+        )?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
     let password = properties.get(&["ssl.keystore.password"]);
     let key_password = properties.get(&["ssl.key.password"]).or(password);
-    let keys = [
-        "ssl.keystore.location",
-        "ssl.keystore.certificate.chain",
-        "ssl.keystore.key",
-        "ssl.certificate.location",
-        "ssl.certificate.pem",
-        "ssl.key.location",
-        "ssl.key.pem",
-    ];
-    let Some(own) = load(properties, &keys, (password, key_password.or(Some(""))))? else {
+    let Some(own) = load(properties, KEYSTORE, (password, key_password.or(Some(""))))? else {
         return Ok(builder.with_no_client_auth());
     };
-    let key = own
-        .key
-        .context("the client certificate has no private key")?;
-    let key = PrivateKeyDer::try_from(key).map_err(anyhow::Error::msg)?;
-    let chain = own.certificates.into_iter().map(Into::into).collect();
-    builder
-        .with_client_auth_cert(chain, key)
-        .context("invalid client certificate or key")
+    let own = own.into_identity();
+    let own = own.map_err(|why| anyhow!("the client's key store must have {why}"))?;
+    Ok(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))))
 }
 
 /// The configured certificates, if any.
 fn trusted(properties: &Properties) -> Result<Option<Vec<CertificateDer<'static>>>> {
-    let keys = [
-        "ssl.truststore.location",
-        "ssl.truststore.certificates",
-        "ssl.ca.location",
-        "ssl.ca.pem",
-    ];
     let password = properties.get(&["ssl.truststore.password"]);
-    let Some(store) = load(properties, &keys, (password, None))? else {
+    let Some(store) = load(properties, TRUSTSTORE, (password, None))? else {
         return Ok(None);
     };
     ensure!(
@@ -127,9 +170,21 @@ fn trusted(properties: &Properties) -> Result<Option<Vec<CertificateDer<'static>
 }
 
 /// Merges what these keys hold or point to; `None` if none is set.
-fn load(properties: &Properties, keys: &[&str], passwords: Passwords<'_>) -> Result<Option<Store>> {
+fn load(
+    properties: &Properties,
+    [java, librdkafka]: [&[&str]; 2],
+    passwords: Passwords<'_>,
+) -> Result<Option<Store>> {
+    let is_set = |key: &str| properties.get(&[key]).is_some();
+    for text in &java[1..] {
+        let file = java[0];
+        ensure!(
+            !(is_set(file) && is_set(text)),
+            "{file} and {text} are both set; remove one"
+        );
+    }
     let mut all: Option<Store> = None;
-    for key in keys {
+    for key in java.iter().chain(librdkafka) {
         // `probe` is librdkafka's word for the system's certificates.
         let Some(value) = properties.get(&[key]).filter(|value| *value != "probe") else {
             continue;
