@@ -1,5 +1,9 @@
 //! TLS, and real clients and Kafka's tools over each mechanism.
 
+mod certificates;
+mod settings;
+mod trust;
+
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -42,6 +46,12 @@ fn options(secured: &Secured) -> GatewayOptions {
         overrides: secured.overrides(),
         ..GatewayOptions::default()
     }
+}
+
+#[track_caller]
+fn eventually(what: &str, condition: impl FnMut() -> bool) {
+    let (limit, pace) = (Duration::from_secs(30), Duration::from_millis(200));
+    assert!(poll_until(limit, pace, condition), "{what}");
 }
 
 fn java(class: &str, arguments: &str) -> String {
@@ -289,17 +299,10 @@ fn certificates_are_checked_and_reloaded() {
     );
     expect_text(0, &list(&format!("ssl.ca.location=@ca.pem|{own}")), &["t"]);
 
-    let eventually = |ready: &dyn Fn() -> bool| {
-        assert!(poll_until(
-            Duration::from_secs(30),
-            Duration::from_millis(200),
-            ready
-        ));
-    };
     fs::write(broker.path("broker.p12"), "half written").unwrap();
     let health =
         || blackbox::http::get(&broker.gateway.admin_address(), "/readyz?verbose").unwrap();
-    eventually(&|| health().body.contains("[~]security"));
+    eventually("degraded", || health().body.contains("[~]security"));
     expect(0, &list(&format!("ssl.ca.location=@ca.pem|{own}")));
     let renewed = tempfile::tempdir().unwrap();
     certificates(renewed.path());
@@ -308,7 +311,9 @@ fn certificates_are_checked_and_reloaded() {
         "ssl.ca.location={}/ca.pem|{own}",
         renewed.path().display()
     ));
-    eventually(&|| command(&renewed).output().unwrap().status.success());
+    eventually("reloaded", || {
+        command(&renewed).output().unwrap().status.success()
+    });
     assert!(!health().body.contains("security"));
 
     let keys = "listeners=SSL://localhost:0|ssl.keystore.location=@client.jks|\
