@@ -137,15 +137,15 @@ fn only_a_ca_issues_client_certificates_and_other_entries_match_themselves() {
 fn with_named_group(secured: Secured) -> Secured {
     let rules = "RULE:^CN=(?<cn>[^,]*)$/${cn}/";
     (secured.with("ssl.principal.mapping.rules", rules))
-        .with("super.users", "User:ANONYMOUS;User:localhost")
+        .with("super.users", "User:ANONYMOUS;User:own-leaf;User:localhost")
 }
 
-/// The super user's certificate is of version 1.
 fn check_named_group(files: &Certificates, secured: &Secured) {
     let list = |name: &str| {
         let lines = format!("ssl.ca.location=@ca.crt|ssl.keystore.location=@{name}.pem");
         files.command("acl list", &secured.address("SSL"), &lines)
     };
+    expect(0, &list("own-leaf"));
     expect(0, &list("v1"));
     expect_text(1, &list("client"), &["CLUSTER_AUTHORIZATION_FAILED"]);
 }
