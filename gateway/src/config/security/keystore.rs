@@ -32,7 +32,7 @@ pub struct Store {
 }
 
 /// The passwords of a store and of its key. Without the latter it is read as a trust store: keys
-/// are not decrypted and, as in Java, a key's entry adds its certificate but not that one's issuers.
+/// are not decrypted and, as in Java, a key's entry adds its certificate but not the issuers.
 pub type Passwords<'a> = (Option<&'a str>, Option<&'a str>);
 
 impl Store {
