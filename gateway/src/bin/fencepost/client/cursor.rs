@@ -1,6 +1,6 @@
 //! Reads a stable range of one partition record by record, with the outcome of each.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -9,14 +9,16 @@ use store_adapter::compression::{UNPACKED_MAX, unpack};
 use store_adapter::records::Records;
 use twox_hash::XxHash3_128;
 
+use super::RETRY_PAUSE;
 use super::batches::{self, Fate, Fates};
 use super::ends::Isolation;
 use super::remote::Remote;
 use super::topics::Place;
 use crate::output::{Failure, check};
 
-/// After this many responses without records, the rest of a compacted partition is a gap.
-pub(crate) const BARREN_MAX: u32 = 3;
+/// The advice for a broker that returns no records below the end of a log.
+pub(crate) const SLOW_STORAGE: &str =
+    "if tiered storage is slow, raise --timeout and the broker's remote.fetch.max.wait.ms";
 
 /// A record. Its bytes are shared with its batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -152,27 +154,39 @@ impl<'a> Cursor<'a> {
         ))
     }
 
-    /// Fetches until there is a batch, or the range has ended.
+    fn stalled(&self) -> Failure {
+        let (next, end) = (self.next, self.range.end);
+        let compacted = if self.is_compacted {
+            "; if compaction removed the last records, write one more to the partition"
+        } else {
+            ""
+        };
+        self.failure(&format!(
+            "the broker returns no records from offset {next}, below the end at {end}; \
+             {SLOW_STORAGE}{compacted}"
+        ))
+    }
+
+    /// Fetches until there is a batch, or a batch shows that the range has ended.
     async fn fetch(&mut self) -> Result<(), Failure> {
-        let (mut barren, mut since) = (0, None);
+        let mut since = None;
         while self.batches.is_empty() && self.next < self.range.end {
-            let now = self.remote.client.monotonic();
-            if now > *since.get_or_insert(now) + self.remote.client.patience() {
-                return Err(self.failure(&format!("no batch arrives at offset {}", self.next)));
+            let client = &self.remote.client;
+            match since {
+                None => since = Some(client.monotonic()),
+                Some(since) if client.monotonic() > since + client.patience() => {
+                    return Err(self.stalled());
+                }
+                Some(_) => client.pause(RETRY_PAUSE).await,
             }
-            let wanted = BTreeMap::from([(self.place.clone(), self.next)]);
-            let mut fetched = Box::pin(self.remote.fetch(&wanted, Isolation::ReadCommitted)).await;
-            let Some(fetched) = fetched.remove(self.place).transpose()? else {
+            let fetch = (self.remote).fetch_one(self.place, self.next, Isolation::ReadCommitted);
+            let Some(fetched) = fetch.await? else {
                 continue;
             };
             let (data, (topic, partition)) = (fetched.data, self.place);
             check(data.error_code, || {
                 format!("offset {} of {topic}-{partition}", self.next)
             })?;
-            barren += u32::from(fetched.is_barren && data.last_stable_offset >= self.range.end);
-            if barren >= BARREN_MAX && self.is_compacted {
-                self.next = self.range.end;
-            }
             let aborted = batches::aborted(&data);
             let mut fates = Fates::new(&aborted, data.last_stable_offset);
             let mut rest = data.records.unwrap_or_default();
@@ -188,7 +202,7 @@ impl<'a> Cursor<'a> {
                 if header.last_offset() < self.next {
                     continue;
                 }
-                (self.next, barren, since) = (header.last_offset().saturating_add(1), 0, None);
+                (self.next, since) = (header.last_offset().saturating_add(1), None);
                 let has_data = !header.is_control() && header.records_count != 0;
                 if has_data && header.base_offset < self.range.end {
                     self.batches

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -19,12 +20,14 @@ use crate::output::{Failure, check, check_said};
 
 /// Bytes of a Fetch response, unless its first batch is larger.
 const FETCH_LEN: i32 = 4 << 20;
-const FETCH_WAIT_MS: i32 = 100;
+/// How long a Fetch waits for new records.
+const POLL_WAIT_MS: i32 = 100;
 /// From this version on, Produce and Fetch name topics by id.
 const BY_ID: i16 = 13;
 /// The error code that callers handle themselves.
 pub(crate) const OFFSET_OUT_OF_RANGE: i16 = 1;
 const UNKNOWN_TOPIC: i16 = 3;
+const LEADER_NOT_AVAILABLE: i16 = 5;
 const OFFSET_NOT_AVAILABLE: i16 = 78;
 
 /// An outcome for each partition.
@@ -49,8 +52,17 @@ pub(crate) struct Fetched {
     /// The topic id and leader epoch that were read.
     pub(crate) topic_id: Uuid,
     pub(crate) leader_epoch: i32,
-    /// The whole response had no records, and was not throttled.
-    pub(crate) is_barren: bool,
+    pub(crate) is_throttled: bool,
+}
+
+impl Fetched {
+    /// Whether it has no records, although there was no error and no throttling. This does not
+    /// prove that there are none: a broker also responds so when tiered storage is slow, and then
+    /// for the other partitions of the request too.
+    pub(crate) fn is_empty(&self) -> bool {
+        let records = self.data.records.as_ref();
+        !self.is_throttled && self.data.error_code == 0 && records.is_none_or(Bytes::is_empty)
+    }
 }
 
 #[derive(Debug)]
@@ -142,7 +154,10 @@ impl Remote {
                         let unknown = check(UNKNOWN_TOPIC, || format!("topic {}", place.0)).err();
                         outcomes.extend(unknown.map(|it| ((*place).clone(), Err(it))));
                     }
-                    Err(failure) => drop(again.insert((*place).clone(), Err(failure))),
+                    Err(why) => {
+                        let leaderless = check(LEADER_NOT_AVAILABLE, || why.to_string()).err();
+                        again.extend(leaderless.map(|it| ((*place).clone(), Err(it))));
+                    }
                 }
             }
             for (leader, led) in by_leader {
@@ -228,9 +243,42 @@ impl Remote {
         self.each(places.into_iter().collect(), ask).await
     }
 
-    /// Fetches from these offsets. A throttled response may omit partitions.
+    /// Fetches from these offsets, which may be at the end of their logs.
     pub(crate) async fn fetch(
         &mut self,
+        wanted: &BTreeMap<Place, i64>,
+        isolation: Isolation,
+    ) -> Each<Fetched> {
+        self.fetch_within(POLL_WAIT_MS, wanted, isolation).await
+    }
+
+    /// Fetches from offsets below the end of their logs. The wait is long, because Kafka 3.6 and
+    /// 3.7 cancel a read from tiered storage after it.
+    pub(crate) async fn fetch_stored(
+        &mut self,
+        wanted: &BTreeMap<Place, i64>,
+        isolation: Isolation,
+    ) -> Each<Fetched> {
+        let wait_ms = self.client.patience_ms() / 3;
+        self.fetch_within(wait_ms, wanted, isolation).await
+    }
+
+    /// The same for one partition; `None` if the response omits it.
+    pub(crate) async fn fetch_one(
+        &mut self,
+        place: &Place,
+        offset: i64,
+        isolation: Isolation,
+    ) -> Result<Option<Fetched>, Failure> {
+        let wanted = BTreeMap::from([(place.clone(), offset)]);
+        let mut fetched = Box::pin(self.fetch_stored(&wanted, isolation)).await;
+        fetched.remove(place).transpose()
+    }
+
+    /// A throttled response may omit partitions.
+    async fn fetch_within(
+        &mut self,
+        wait_ms: i32,
         wanted: &BTreeMap<Place, i64>,
         isolation: Isolation,
     ) -> Each<Fetched> {
@@ -253,7 +301,7 @@ impl Remote {
                     topic.with_partitions(partitions.collect())
                 });
                 FetchRequest::default()
-                    .with_max_wait_ms(FETCH_WAIT_MS)
+                    .with_max_wait_ms(wait_ms)
                     .with_min_bytes(1)
                     .with_max_bytes(FETCH_LEN)
                     .with_isolation_level(isolation.level())
@@ -263,12 +311,7 @@ impl Remote {
                 .call_upto(Some(leader), newest(cluster, led), build)
                 .await?;
             check(response.error_code, || format!("Fetch from {leader}"))?;
-            let mut all = response
-                .responses
-                .iter()
-                .flat_map(|topic| &topic.partitions);
-            let is_barren = response.throttle_time_ms == 0
-                && all.all(|data| data.records.as_ref().is_none_or(bytes::Bytes::is_empty));
+            let is_throttled = response.throttle_time_ms != 0;
             let mut replies = Vec::new();
             for topic in response.responses {
                 let name = name_of(cluster, led, &topic.topic, topic.topic_id);
@@ -281,7 +324,7 @@ impl Remote {
                         data,
                         topic_id,
                         leader_epoch,
-                        is_barren,
+                        is_throttled,
                     };
                     replies.push((place, code, None, fetched));
                 }

@@ -126,7 +126,7 @@ async fn a_producer_with_an_imported_id_starts_afresh() {
     let (source, mut target, mirror, _) = two();
     source.run("produce t --txn a", "old\n");
     source.run("produce t", "old\n");
-    expect_text(0, &format!("{mirror} --detach"), &["promoted"]);
+    expect_text(0, &format!("{mirror} --detach"), &["detached"]);
     target.replay("t");
     let client = &mut target.connect().await;
     let fetched = fetch::fetch(client, "t", &[(0, 0)], 0, 1 << 20)
@@ -226,7 +226,7 @@ async fn an_open_transaction_blocks_promotion_until_it_is_forced() {
     expect_text(
         0,
         &format!("{mirror} --promote --force"),
-        &["it is aborted here"],
+        &["it is aborted here", "--force ignores --from"],
     );
     target.run("produce t", "3\n");
     target.replay("t");
@@ -347,12 +347,8 @@ async fn a_compacted_source_keeps_its_gaps_and_oversized_batches() {
         .gap(1_000)
         .records(&large)
         .gap(9);
-    log.create(
-        &source.address,
-        "t",
-        "-c cleanup.policy=compact -c delete.retention.ms=1",
-    )
-    .await;
+    log.create(&source.address, "t", "-c cleanup.policy=compact")
+        .await;
     expect(0, &mirror);
     assert_eq!(
         target.run("consume t -o beginning -e -f %o:%k,", ""),
@@ -360,6 +356,7 @@ async fn a_compacted_source_keeps_its_gaps_and_oversized_batches() {
     );
     assert_eq!(kit::end_of(&mut target.connect().await, "t").await, 1_014);
     expect(0, &verify);
+    source.run("topic alter t --set delete.retention.ms=1", "");
     log.rest()
         .gap(1)
         .records("b=2")
@@ -367,6 +364,41 @@ async fn a_compacted_source_keeps_its_gaps_and_oversized_batches() {
         .await
         .unwrap();
     expect_text(1, &mirror, &["tombstones may be lost"]);
+}
+
+#[tokio::test]
+async fn a_first_copy_that_outlasts_the_tombstones_stops() {
+    let (source, _target, mirror, verify) = two();
+    // The large batch fills a response, so the gap arrives in a later one.
+    let large = format!("big={}", "x".repeat(5 << 20));
+    let log = Log::default().records(&large).gap(1).records("a=1");
+    let configs = "-c cleanup.policy=compact -c delete.retention.ms=0";
+    log.create(&source.address, "t", configs).await;
+    expect_text(1, &mirror, &["tombstones may be lost"]);
+    expect(0, &format!("{mirror} --skip-deleted"));
+    expect(0, &verify);
+}
+
+#[tokio::test]
+async fn a_group_that_would_resume_elsewhere_blocks_promotion() {
+    let (source, target, mirror, verify) = two();
+    source.run("produce t", "1\n2\n3\n");
+    source.commit("rewound", "t", 3).await;
+    expect(0, &mirror);
+    source.commit("rewound", "t", 1).await;
+    source.commit("past", "t", 9).await;
+    let parts = [
+        "group rewound: the offset on t-0 is not copied: the target has a higher one",
+        "group past: the offset on t-0 is not copied: it is past the end",
+        "nothing was promoted",
+    ];
+    expect_text(1, &format!("{mirror} --promote"), &parts);
+    let client = &mut target.connect().await;
+    assert_eq!(kit::produce(client, "t", kit::plain(1)).await.0, 44);
+    target.commit("rewound", "t", 1).await;
+    source.commit("past", "t", 3).await;
+    expect_text(0, &format!("{mirror} --promote"), &["promoted"]);
+    expect(0, &verify);
 }
 
 #[tokio::test]

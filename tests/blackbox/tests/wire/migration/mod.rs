@@ -3,14 +3,18 @@
 
 mod faults;
 mod mirror;
+mod proxy;
+mod sources;
 mod verify;
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::migration::{Log, expect, expect_text};
 use blackbox::raw::{RawClient, group};
+use blackbox::servers::Server;
 use blackbox::wallclock::poll_until;
 use tempfile::TempDir;
 
@@ -22,6 +26,10 @@ struct Node {
 
 impl Node {
     fn start() -> Self {
+        Self::start_on(blackbox::servers::from_env())
+    }
+
+    fn start_on(server: Option<Arc<Server>>) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let settings = [
             "enable.faults=true",
@@ -30,7 +38,7 @@ impl Node {
         ];
         let options = GatewayOptions {
             overrides: settings.map(str::to_owned).into(),
-            server: blackbox::servers::from_env(),
+            server,
             ..GatewayOptions::default()
         };
         let gateway = Gateway::start(&dir.path().join("data"), &options).unwrap();

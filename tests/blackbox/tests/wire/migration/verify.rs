@@ -1,8 +1,9 @@
 use blackbox::migration::{Log, expect, expect_text, spawn, spec};
 use blackbox::raw::batch::{BatchSpec, Codec};
+use blackbox::raw::group;
 use serde_json::Value;
 
-use super::two;
+use super::{Node, two};
 
 fn transaction(records: &str, commit: bool) -> Log {
     Log::default()
@@ -336,4 +337,81 @@ async fn what_left_has_deleted_is_no_difference() {
     for pairing in ["offset", "content"] {
         expect(0, &format!("{verify} --match {pairing}"));
     }
+}
+
+/// The subjects that a report calls equal.
+fn equal_subjects(code: i32, verify: &str) -> Vec<String> {
+    let text = expect(code, &format!("{verify} --format json"));
+    let mut documents = serde_json::Deserializer::from_str(&text).into_iter::<Value>();
+    let report = documents.next().unwrap().unwrap();
+    let findings = report["findings"].as_array().unwrap().iter();
+    let equal = findings.filter(|it| it["verdict"] == "equal");
+    equal
+        .map(|it| it["subject"].as_str().unwrap().to_owned())
+        .collect()
+}
+
+#[tokio::test]
+async fn a_topic_or_group_is_equal_only_if_all_of_it_is() {
+    let (left, right, mirror, verify) = two();
+    left.run("topic create t config same -p 2", "");
+    left.run("produce t -p 0", "1\n");
+    let client = &mut left.connect().await;
+    group::commit(client, "g", ("", -1), "t", &[(0, 1), (1, 0)])
+        .await
+        .unwrap();
+    expect(0, &format!("{mirror} --detach"));
+    assert_eq!(equal_subjects(0, &verify).len(), 4);
+    right.run("produce t -p 1", "extra\n");
+    right.run("topic alter config --set retention.ms=99999999", "");
+    assert_eq!(equal_subjects(1, &verify), ["topic same"]);
+}
+
+#[tokio::test]
+async fn records_at_the_end_and_last_values_are_shown_on_request() {
+    let (left, right, _, verify) = two();
+    let (short, compact) = (Log::default().records("a=1"), "-c cleanup.policy=compact");
+    let (long, gap) = (short.clone().records("b=secret"), short.clone().gap(1));
+    for (topic, [one, two], configs, side) in [
+        ("extra", [&short, &long], "", "RIGHT"),
+        ("missing", [&long, &short], "", "LEFT"),
+        ("keys", [&long, &gap], compact, "LEFT"),
+    ] {
+        one.create(&left.address, topic, configs).await;
+        two.create(&right.address, topic, configs).await;
+        let shown = format!("({side}: key \"b\", value \"secret\")");
+        let verify = format!("{verify} --topics {topic} --show-records");
+        expect_text(1, &verify, &[&shown]);
+    }
+    assert!(!expect(1, &verify).contains("secret"));
+}
+
+#[tokio::test]
+async fn an_offset_that_only_left_has_deleted_is_not_the_same_record() {
+    let (left, right, _, verify) = two();
+    let log = Log::default().records("a=1 b=2 c=3");
+    for node in [&left, &right] {
+        log.create(&node.address, "t", "").await;
+        node.commit("g", "t", 0).await;
+    }
+    log.rest().import(&left.address, "t", 2).await.unwrap();
+    expect_text(1, &verify, &["the group would replay 2 records"]);
+    log.rest().import(&right.address, "t", 2).await.unwrap();
+    right.commit("other", "t", 2).await;
+    expect_text(0, &verify, &["the same record", "only RIGHT has offsets"]);
+}
+
+#[test]
+fn a_cluster_is_not_its_own_copy_and_a_failed_run_leaves_no_plan() {
+    let node = Node::start();
+    node.run("produce t", "1\n");
+    let verify = format!("verify {0} {0}", node.address);
+    expect_text(4, &verify, &["a broker is compared with itself"]);
+    let plan = node.dir.path().join("plan.csv");
+    std::fs::write(&plan, "g,t,0,1\n").unwrap();
+    expect(
+        2,
+        &format!("{verify} --topics other --offsets-out {}", plan.display()),
+    );
+    assert_eq!(std::fs::read_to_string(&plan).unwrap(), "");
 }

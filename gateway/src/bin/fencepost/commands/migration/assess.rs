@@ -3,27 +3,30 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use clap::Args;
 use gateway::config::Settings;
 use gateway::topic_config::keys::{self, Use};
 use kafka_protocol::messages::{DescribeClientQuotasRequest, DescribeLogDirsRequest};
 
-use super::mirror::portable;
+use super::mirror::BATCH_LEN_MAX;
+use super::portable::portable;
 use super::report::{Level, Report, Reporting};
-use super::select::{self, Selection};
+use super::select::{self, Group, Selection};
 use super::{TIMEOUT_MS, counted, incomplete};
 use crate::client::batches::split;
 use crate::client::configs::{self, Described};
+use crate::client::cursor::SLOW_STORAGE;
 use crate::client::ends::Isolation;
 use crate::client::groups;
-use crate::client::remote::{Remote, all};
+use crate::client::remote::{Bounds, Remote, all};
 use crate::client::security::Security;
-use crate::client::topics::{Cluster, Place};
-use crate::client::{Client, Connect};
+use crate::client::topics::{Cluster, Held, Place};
+use crate::client::{Client, Connect, RETRY_PAUSE};
 use crate::output::{Failure, check};
 
 /// Broker configs that applications depend on.
-const BROKER_KEYS: [&str; 10] = [
+const BROKER_KEYS: [&str; 11] = [
     "transaction.max.timeout.ms",
     "group.min.session.timeout.ms",
     "group.max.session.timeout.ms",
@@ -32,10 +35,16 @@ const BROKER_KEYS: [&str; 10] = [
     "group.consumer.assignors",
     "group.consumer.max.size",
     "offsets.retention.minutes",
+    METADATA_LIMIT,
     "auto.create.topics.enable",
     "num.partitions",
 ];
+const METADATA_LIMIT: &str = "offset.metadata.max.bytes";
 const SECURITY_DISABLED: i16 = 54;
+/// The largest batch that every store takes.
+const BATCH_LEN_ANYWHERE: usize = 16 << 20;
+const BATCH_LIMITS: &str =
+    "the default store takes batches of up to 64 MiB; layout=kv, PostgreSQL and S3 take 16 MiB";
 
 /// Arguments of `fencepost assess`.
 #[derive(Debug, Clone, Args)]
@@ -84,11 +93,14 @@ impl Assess {
                        are not supported";
             report.add(Level::Note, "cluster", "security", why);
         }
+        if topics.is_empty() {
+            let why = "there is no topic that this client may see";
+            report.add(Level::Note, "cluster", "topics", why);
+        }
+        let described = source.persist(async |it| configs::of_each(it, &topics).await);
+        let described = described.await?;
         let sizes = sizes(source, &topics).await;
-        let total = sizes.clone().map(|sizes| {
-            let (bytes, topics) = (sizes.values().sum::<i64>(), counted(topics.len(), "topic"));
-            vec![(Level::Pass, format!("{topics} with {bytes} bytes to copy"))]
-        });
+        let total = sizes.clone().map(|sizes| vec![total(&sizes, &described)]);
         let broker = configs::of_a_broker(&mut source.client).await;
         for (check, found) in [
             ("replication", Ok(replication(&source.cluster))),
@@ -100,12 +112,15 @@ impl Assess {
             add(&mut report, "cluster", check, found);
         }
         let sizes = sizes.unwrap_or_default();
-        let described = source.persist(async |it| configs::of_each(it, &topics).await);
-        for (topic, configs) in described.await? {
+        for (topic, configs) in described {
             let subject = format!("topic {topic}");
+            let size = sizes.get(&topic).copied().filter(|_| is_local(&configs));
+            let largest = configs
+                .iter()
+                .find_map(|it| configs::value(it, "max.message.bytes")?.parse().ok());
             let configs = configs.map(|it| topic_configs(&it));
             add(&mut report, &subject, "configs", configs);
-            let records = records(source, &topic, sizes.get(&topic).copied()).await;
+            let records = records(source, &topic, size, largest).await;
             add(&mut report, &subject, "records", records);
         }
         if let Err(why) = self.groups(source, &topics, &mut report).await {
@@ -143,6 +158,9 @@ impl Assess {
                 "protocol",
                 found.map(|it| vec![it]),
             );
+            if let Some(why) = offsets.and_then(long_metadata) {
+                report.add(Level::Note, format!("group {name}"), "offsets", why);
+            }
             if listed.kind.eq_ignore_ascii_case("consumer") {
                 let set = configs::set_on_group(&mut source.client, name).await;
                 let note = |it| {
@@ -157,6 +175,19 @@ impl Assess {
         }
         Ok(())
     }
+}
+
+/// Why Fencepost would reject an offset of this group by default.
+fn long_metadata(group: &Group) -> Option<String> {
+    let offsets = group.iter().flat_map(BTreeMap::values);
+    let longest = offsets.map(|it| it.metadata.encode_utf16().count()).max()?;
+    let ours: usize = Settings::default().get(METADATA_LIMIT).value.parse().ok()?;
+    (longest > ours).then(|| {
+        format!(
+            "mirror fails unless {METADATA_LIMIT} is at least {longest} on Fencepost, whose \
+             default is {ours}"
+        )
+    })
 }
 
 /// Whether Fencepost has the assignor of a consumer group.
@@ -217,30 +248,39 @@ async fn quotas(client: &mut Client) -> Found {
 
 fn broker_configs(source: &Described) -> Vec<(Level, String)> {
     let differing = BROKER_KEYS.into_iter().filter_map(|key| {
-        let (value, ours) = (
-            configs::value(source, key)?,
-            Settings::default().get(key).value,
-        );
-        let why = format!("{key} is {value}; set it on Fencepost, whose default is {ours}");
-        (value != ours).then_some((Level::Note, why))
+        let ours = Settings::default().get(key).value;
+        let why = match configs::value(source, key) {
+            Some(value) if value == ours => return None,
+            Some(value) => {
+                format!("{key} is {value}; set it on Fencepost, whose default is {ours}")
+            }
+            // Older brokers do not have the consumer protocol.
+            None if key.starts_with("group.consumer.") => return None,
+            None => format!("{key} is not reported; Fencepost's default is {ours}"),
+        };
+        Some((Level::Note, why))
     });
     or_works(differing.collect(), "timeouts and defaults are the same")
 }
 
 fn topic_configs(source: &Described) -> Vec<(Level, String)> {
-    let (kept, skipped) = portable(source);
-    let without_effect = kept.iter().filter(|(key, value)| {
+    let portable = portable(source);
+    let without_effect = portable.kept.iter().filter(|(key, value)| {
         keys::find(key).is_some_and(|it| matches!(it.usage, Use::Fixed(_)) && it.default != *value)
     });
     let reasons = without_effect
         .map(|(key, value)| format!("{key}={value} is stored but has no effect"))
         .chain(
-            skipped
+            portable
+                .skipped
                 .iter()
                 .map(|why| format!("a config is not copied: {why}")),
         );
+    let blockers = portable.blockers.into_iter().map(|why| (Level::Fail, why));
     or_works(
-        reasons.map(|why| (Level::Note, why)).collect(),
+        blockers
+            .chain(reasons.map(|why| (Level::Note, why)))
+            .collect(),
         "every config takes effect",
     )
 }
@@ -253,9 +293,36 @@ fn or_works(found: Vec<(Level, String)>, why: &str) -> Vec<(Level, String)> {
     }
 }
 
-/// The bytes of each topic's leader replicas.
+/// Whether a topic is known to be stored only on the brokers' disks.
+fn is_local(configs: &Result<Described, Failure>) -> bool {
+    let is_tiered = |it| configs::value(it, "remote.storage.enable") == Some("true");
+    configs.as_ref().is_ok_and(|it| !is_tiered(it))
+}
+
+fn total(
+    sizes: &BTreeMap<String, i64>,
+    described: &BTreeMap<String, Result<Described, Failure>>,
+) -> (Level, String) {
+    let bytes: i64 = sizes.values().sum();
+    match described.values().filter(|it| !is_local(it)).count() {
+        0 => {
+            let topics = counted(sizes.len(), "topic");
+            (Level::Pass, format!("{topics} with {bytes} bytes to copy"))
+        }
+        tiered => {
+            let why = format!(
+                "the size to copy is unknown: the brokers' disks hold {bytes} bytes, and {} may \
+                 have more in tiered storage",
+                counted(tiered, "topic")
+            );
+            (Level::Note, why)
+        }
+    }
+}
+
+/// The bytes of each topic's leader replicas, without those in tiered storage.
 async fn sizes(source: &mut Remote, topics: &[String]) -> Result<BTreeMap<String, i64>, Failure> {
-    let mut sizes: BTreeMap<String, i64> = topics.iter().map(|it| (it.clone(), 0)).collect();
+    let mut listed = BTreeMap::new();
     for (id, address) in &source.cluster.brokers {
         let request = DescribeLogDirsRequest::default().with_topics(None);
         let response = source.client.call(Some(address), |_| request).await?;
@@ -263,29 +330,45 @@ async fn sizes(source: &mut Remote, topics: &[String]) -> Result<BTreeMap<String
             format!("DescribeLogDirs on {address}")
         })?;
         for topic in response.results.iter().flat_map(|dir| &dir.topics) {
-            let leads = |index| {
-                let held = source
-                    .cluster
-                    .partitions
-                    .get(&(topic.name.to_string(), index));
-                held.is_some_and(|held| held.leader == *id)
-            };
-            let led = topic
-                .partitions
-                .iter()
-                .filter(|it| !it.is_future_key && leads(it.partition_index));
-            if let Some(size) = sizes.get_mut(topic.name.as_str()) {
-                *size += led.map(|it| it.partition_size).sum::<i64>();
+            for it in topic.partitions.iter().filter(|it| !it.is_future_key) {
+                let place = (topic.name.to_string(), it.partition_index);
+                listed.insert((*id, place), it.partition_size);
             }
         }
     }
-    Ok(sizes)
+    let size = |(place, held): (&Place, &Held)| {
+        // Older brokers respond to a client without permission with an empty list.
+        listed.get(&(held.leader, place.clone())).ok_or_else(|| {
+            Failure::Inconclusive(format!(
+                "the size is unknown: DescribeLogDirs omits {}-{}; the client needs the Describe \
+                 permission on the cluster",
+                place.0, place.1
+            ))
+        })
+    };
+    let sum = |topic: &String| {
+        let bytes: Result<i64, Failure> = source.cluster.of(topic).map(size).sum();
+        Ok((topic.clone(), bytes?))
+    };
+    topics.iter().map(sum).collect()
 }
 
-/// Open transactions, and the format of each partition's first batch.
-async fn records(source: &mut Remote, topic: &String, size: Option<i64>) -> Found {
+/// Open transactions, and the format and size of each partition's first batch. `largest` is the
+/// topic's `max.message.bytes`.
+async fn records(
+    source: &mut Remote,
+    topic: &String,
+    size: Option<i64>,
+    largest: Option<usize>,
+) -> Found {
+    let code = source.cluster.topics.get(topic).map_or(0, |it| it.code);
+    check(code, || format!("topic {topic}"))?;
     let places: Vec<Place> = source.cluster.places([topic]);
     let mut found = Vec::new();
+    if let Some(bytes) = largest.filter(|it| *it > BATCH_LEN_ANYWHERE) {
+        let why = format!("max.message.bytes is {bytes}, so mirror may fail: {BATCH_LIMITS}");
+        found.push((Level::Note, why));
+    }
     for (place, bounds) in all(source.bounds(&places).await)? {
         let partition = place.1;
         if bounds.stable < bounds.end {
@@ -296,27 +379,63 @@ async fn records(source: &mut Remote, topic: &String, size: Option<i64>) -> Foun
             );
             found.push((Level::Note, why));
         }
-        if bounds.start < bounds.end {
-            let wanted = BTreeMap::from([(place, bounds.start)]);
-            for first in all(source.fetch(&wanted, Isolation::ReadUncommitted).await)?.into_values()
-            {
-                if let Err(why) = split(&mut first.data.records.unwrap_or_default()) {
-                    found.push((
-                        Level::Fail,
-                        format!("partition {partition} cannot be mirrored: {why}"),
-                    ));
-                }
-            }
+        let first = first_batches(source, &place, bounds).await;
+        let is_unreadable = first.is_err();
+        let finding = first.map_or_else(
+            |why| Some((Level::Unknown, format!("was not read: {why}"))),
+            obstacle,
+        );
+        found.extend(finding.map(|(level, why)| (level, format!("partition {partition} {why}"))));
+        if is_unreadable {
+            // Each further partition might take as long.
+            break;
         }
     }
-    let size = size
-        .map(|size| format!(" with {size} bytes"))
-        .unwrap_or_default();
+    let size = size.map_or("of unknown size".to_owned(), |it| {
+        format!("with {it} bytes")
+    });
+    let partitions = counted(places.len(), "partition");
     Ok(or_works(
         found,
-        &format!(
-            "{}{size} can be mirrored",
-            counted(places.len(), "partition")
-        ),
+        &format!("{partitions} {size} can be mirrored"),
     ))
+}
+
+/// The start of a partition's log; empty only if the log is.
+async fn first_batches(
+    source: &mut Remote,
+    place: &Place,
+    mut bounds: Bounds,
+) -> Result<Bytes, Failure> {
+    let late = source.client.monotonic() + source.client.patience();
+    while bounds.start < bounds.end {
+        let fetch = source.fetch_one(place, bounds.start, Isolation::ReadUncommitted);
+        let records = fetch.await?.and_then(|it| it.data.records);
+        if let Some(records) = records.filter(|it| !it.is_empty()) {
+            return Ok(records);
+        }
+        if source.client.monotonic() > late {
+            let why = format!("the broker returns no records; {SLOW_STORAGE}");
+            return Err(Failure::Inconclusive(why));
+        }
+        source.client.pause(RETRY_PAUSE).await;
+        // Retention may have moved the start.
+        bounds = all(source.bounds([place]).await)?[place];
+    }
+    Ok(Bytes::new())
+}
+
+/// Why the first of these batches might not be copied.
+fn obstacle(mut records: Bytes) -> Option<(Level, String)> {
+    let len = match split(&mut records) {
+        Ok(batch) => batch?.bytes().len(),
+        Err(why) => return Some((Level::Fail, format!("cannot be mirrored: {why}"))),
+    };
+    let level = if len > BATCH_LEN_MAX {
+        Level::Fail
+    } else {
+        Level::Note
+    };
+    (len > BATCH_LEN_ANYWHERE)
+        .then(|| (level, format!("has a batch of {len} bytes: {BATCH_LIMITS}")))
 }

@@ -3,6 +3,7 @@
 mod assess;
 mod drill;
 mod mirror;
+mod portable;
 mod report;
 mod select;
 mod verify;

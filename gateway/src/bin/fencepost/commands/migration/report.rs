@@ -90,6 +90,12 @@ impl Report {
         });
     }
 
+    /// Whether a finding on `subject` is a failure or undecided.
+    pub(super) fn has_problem(&self, subject: &str) -> bool {
+        let mut grave = self.findings[..=Level::Unknown as usize].iter().flatten();
+        grave.any(|finding| finding.subject == subject)
+    }
+
     fn count(&self, level: Level) -> usize {
         self.findings[level as usize].len()
     }

@@ -9,11 +9,26 @@ use kafka_protocol::messages::produce_request::PartitionProduceData;
 
 use super::Progress;
 use super::plan::{Copy, Import, Log, Step, is_filler};
+use crate::client::RETRY_PAUSE;
 use crate::client::batches::split;
+use crate::client::cursor::SLOW_STORAGE;
 use crate::client::ends::Isolation;
-use crate::client::remote::{Each, OFFSET_OUT_OF_RANGE, Remote};
+use crate::client::remote::{Each, Fetched, OFFSET_OUT_OF_RANGE, Remote};
 use crate::client::topics::Place;
 use crate::output::Failure;
+
+/// How often a partition is fetched alone before its empty responses count against it.
+const EMPTY_FETCHES_MAX: u32 = 3;
+
+/// The result of one fetch.
+#[derive(Default)]
+struct Fetch {
+    imports: BTreeMap<Place, Import>,
+    /// A partition has records to import, or its last batch was found on the source.
+    has_advanced: bool,
+    /// A partition has used one of its [`EMPTY_FETCHES_MAX`] attempts.
+    was_attempt: bool,
+}
 
 pub(super) struct Worker<'a> {
     pub(super) source: Remote,
@@ -60,26 +75,45 @@ impl Worker<'_> {
             copy.goal = copy.take(&mut goals).unwrap_or_default();
             self.count_left(copy, 1);
         }
-        let mut late = self.source.deadline();
-        while let Some(imports) = self.fetch(&mut copies).await {
-            if !imports.is_empty() {
-                self.import(&mut copies, imports).await;
+        let (mut late, mut is_stalled) = (self.source.deadline(), false);
+        while let Some(fetch) = self.fetch(&mut copies, is_stalled).await {
+            if !fetch.imports.is_empty() {
+                self.import(&mut copies, fetch.imports).await;
+            }
+            is_stalled = !fetch.has_advanced;
+            if fetch.has_advanced || fetch.was_attempt {
                 late = self.source.deadline();
             } else if self.source.client.monotonic() > late {
-                let stalled = copies
-                    .iter_mut()
-                    .filter(|it| it.log.is_some_and(|log| log.end < it.goal.end));
-                stalled.for_each(|copy| copy.stop("the source returns no records below its end"));
-                break;
+                copies.iter_mut().for_each(|copy| self.give_up(copy));
+            } else {
+                self.source.client.pause(RETRY_PAUSE).await;
             }
         }
         for copy in &mut copies {
             self.count_left(copy, -1);
+            copy.empty_fetches = 0;
             if copy.going().is_some() {
-                copy.caught_up_ms = Some(began_ms);
+                (copy.caught_up_ms, copy.first_ms) = (Some(began_ms), None);
             }
         }
         copies.iter().all(|copy| copy.going().is_some())
+    }
+
+    /// `None` if the copy has stopped.
+    fn next(&self, copy: &Copy) -> Option<Result<Step, String>> {
+        let epoch = self.source.cluster.leader_epoch(&copy.place);
+        Some(copy.next(copy.going()?, epoch, self.skips_deleted))
+    }
+
+    /// Stops a copy that is waiting for records.
+    fn give_up(&self, copy: &mut Copy) {
+        if let Some(Ok(Step::Fetch(offset))) = self.next(copy) {
+            let ((topic, partition), end) = (&copy.place, copy.goal.end);
+            copy.stopped = Some(Failure::Inconclusive(format!(
+                "{topic}-{partition}: the source returns no records from offset {offset}, below \
+                 its end at {end}; {SLOW_STORAGE}"
+            )));
+        }
     }
 
     fn count_left(&self, copy: &Copy, sign: i64) {
@@ -132,23 +166,32 @@ impl Worker<'_> {
         }
     }
 
-    /// The next imports; `None` when nothing is left to do.
-    async fn fetch(&mut self, copies: &mut [&mut Copy]) -> Option<BTreeMap<Place, Import>> {
-        let (mut wanted, mut imports) = (BTreeMap::new(), BTreeMap::new());
+    /// `None` when nothing is left to do. One slow partition can empty a whole response, so after
+    /// a stall the partitions take turns to be fetched alone.
+    async fn fetch(&mut self, copies: &mut [&mut Copy], is_stalled: bool) -> Option<Fetch> {
+        let (mut wanted, mut fetch) = (BTreeMap::new(), Fetch::default());
         for copy in copies.iter_mut() {
-            let Some(log) = copy.going() else { continue };
-            let epoch = self.source.cluster.leader_epoch(&copy.place);
-            match copy.next(log, epoch, self.skips_deleted) {
-                Ok(Step::Done) => {}
-                Ok(Step::Fetch(offset)) => drop(wanted.insert(copy.place.clone(), offset)),
-                Ok(Step::Trim(import)) => drop(imports.insert(copy.place.clone(), import)),
-                Err(why) => copy.stop(&why),
+            match self.next(copy) {
+                None | Some(Ok(Step::Done)) => {}
+                Some(Ok(Step::Fetch(offset))) => drop(wanted.insert(copy.place.clone(), offset)),
+                Some(Ok(Step::Trim(import))) => {
+                    fetch.imports.insert(copy.place.clone(), import);
+                }
+                Some(Err(why)) => copy.stop(&why),
             }
         }
-        if wanted.is_empty() && imports.is_empty() {
+        if wanted.is_empty() && fetch.imports.is_empty() {
             return None;
         }
-        let mut all = self.source.fetch(&wanted, Isolation::ReadUncommitted).await;
+        if is_stalled {
+            let waiting = copies.iter().filter(|it| wanted.contains_key(&it.place));
+            let chosen = waiting.min_by_key(|it| it.empty_fetches);
+            wanted.retain(|place, _| chosen.is_some_and(|it| it.place == *place));
+        }
+        let source = &mut self.source;
+        let mut all = source
+            .fetch_stored(&wanted, Isolation::ReadUncommitted)
+            .await;
         let now_ms = (!self.skips_deleted).then(|| self.source.client.now_ms());
         for copy in copies {
             let (Some(fetched), Some(log)) = (copy.take(&mut all), copy.log) else {
@@ -160,13 +203,38 @@ impl Worker<'_> {
                 copy.log = None;
                 continue;
             }
-            match copy.plan(log, (wanted[&copy.place], fetched), now_ms) {
-                Ok(import) if import.records.is_empty() => copy.log = Some(import.log),
-                Ok(import) => drop(imports.insert(copy.place.clone(), import)),
+            let is_empty = wanted.len() == 1 && fetched.is_empty();
+            if is_empty {
+                copy.empty_fetches += 1;
+                fetch.was_attempt = copy.empty_fetches <= EMPTY_FETCHES_MAX;
+            }
+            let planned = match self.probe_tail(copy, is_empty).await {
+                Some(last) => copy.plan_empty_tail(log, &last, self.skips_deleted),
+                None => copy.plan(log, (wanted[&copy.place], fetched), now_ms),
+            };
+            match planned {
+                Ok(import) if import.records.is_empty() => {
+                    fetch.has_advanced |= import.log.checked != log.checked;
+                    copy.log = Some(import.log);
+                }
+                Ok(import) => drop(fetch.imports.insert(copy.place.clone(), import)),
                 Err(why) => copy.stop(&why),
             }
         }
-        Some(imports)
+        fetch.has_advanced |= !fetch.imports.is_empty();
+        Some(fetch)
+    }
+
+    /// Fetches the last offset of a compacted partition that has used up its attempts. If records
+    /// are there, the source is only slow.
+    async fn probe_tail(&mut self, copy: &Copy, is_empty: bool) -> Option<Fetched> {
+        if !is_empty || copy.empty_fetches < EMPTY_FETCHES_MAX || copy.tombstone_ms.is_none() {
+            return None;
+        }
+        let last = copy.goal.end - 1;
+        let fetch = (self.source).fetch_one(&copy.place, last, Isolation::ReadUncommitted);
+        // The next fetch reports a failure.
+        fetch.await.ok()?
     }
 
     async fn import(&mut self, copies: &mut [&mut Copy], mut imports: BTreeMap<Place, Import>) {

@@ -14,13 +14,15 @@ use std::time::Duration;
 use clap::Args;
 use futures_util::future::join_all;
 use gateway::import::HOSTS_CONFIG;
+use kafka_protocol::error::ResponseError;
 use serde::Serialize;
 use store_adapter::runtime::Env;
 
 use self::copy::Worker;
+pub(super) use self::plan::BATCH_LEN_MAX;
 use self::plan::Copy;
 use self::topics::Topic;
-pub(super) use self::topics::{create, portable};
+pub(super) use self::topics::create;
 use super::select::Selection;
 use super::{TIMEOUT_MS, WORKERS, timeout_as_unreachable};
 use crate::client::remote::Remote;
@@ -124,10 +126,12 @@ impl Mirror {
         if self.format == Format::Help {
             return help::<Mirrored>();
         }
-        let rows = Box::pin(self.mirror())
-            .await
-            .map_err(timeout_as_unreachable)?;
-        render(&rows, self.format)
+        match Box::pin(self.mirror()).await {
+            Ok(rows) => render(&rows, self.format),
+            // A mirror that has stopped exits with 1.
+            Err(Failure::Inconclusive(why)) => Err(Failure::Refused(why)),
+            Err(failure) => Err(timeout_as_unreachable(failure)),
+        }
     }
 
     async fn mirror(&self) -> Result<Vec<Mirrored>, Failure> {
@@ -145,6 +149,9 @@ impl Mirror {
             )));
         }
         let Some(from) = self.from.as_ref().filter(|_| !self.force) else {
+            if self.from.is_some() {
+                complain(&"warning: --force ignores --from, and promotes mirrors of any source");
+            }
             return promote::forced(&self.selection, &mut target).await;
         };
         let mut source = Remote::open(&connect(from, &self.from_config)).await?;
@@ -189,6 +196,18 @@ impl Mirror {
     }
 }
 
+/// Whether a failure may end without a change to the command or the topics.
+fn is_transient(failure: &Failure) -> bool {
+    let known = (1..).map_while(|code| match ResponseError::try_from_code(code) {
+        Some(ResponseError::Unknown(_)) => None,
+        error => error,
+    });
+    let mut retriable = known.filter(ResponseError::is_retriable);
+    failure.is_of_the_connection()
+        || matches!(failure, Failure::Inconclusive(_))
+        || retriable.any(|error| failure.is(error))
+}
+
 impl Progress {
     async fn show(&self) -> std::convert::Infallible {
         let (clock, mut shown) = (Env::real().clock, 0);
@@ -222,18 +241,36 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Outlasts an outage of either cluster, however long.
     async fn follow(&mut self) -> Result<(), Failure> {
+        let mut is_failing = false;
         loop {
-            self.catch_up().await?;
-            if self.mirrors().is_empty() && !self.topics.is_empty() {
-                return Ok(());
-            }
-            let due = self.source.client.monotonic() + SYNC_INTERVAL;
-            while self.source.client.monotonic() < due {
-                self.source.client.pause(ROUND_PAUSE).await;
-                self.round().await?;
+            match self.follow_briefly().await {
+                Ok(true) => return Ok(()),
+                Ok(false) if std::mem::take(&mut is_failing) => complain(&"the copy has resumed"),
+                Ok(false) => {}
+                Err(failure) if is_transient(&failure) => {
+                    complain(&format!("warning: {failure}; retrying"));
+                    is_failing = true;
+                    self.source.client.pause(SYNC_INTERVAL).await;
+                }
+                Err(failure) => return Err(failure),
             }
         }
+    }
+
+    /// Follows for one [`SYNC_INTERVAL`]. Returns whether every topic has been promoted.
+    async fn follow_briefly(&mut self) -> Result<bool, Failure> {
+        self.catch_up().await?;
+        if self.mirrors().is_empty() && !self.topics.is_empty() {
+            return Ok(true);
+        }
+        let due = self.source.client.monotonic() + SYNC_INTERVAL;
+        while self.source.client.monotonic() < due {
+            self.source.client.pause(ROUND_PAUSE).await;
+            self.round().await?;
+        }
+        Ok(false)
     }
 
     /// Copies topics, records and group offsets as they are now.
@@ -272,16 +309,20 @@ impl Run<'_> {
             .values_mut()
             .filter_map(|it| it.stopped.take())
             .collect();
-        if let Some(lost) = stops.iter().find(|failure| failure.is_of_the_connection()) {
-            return Err(lost.clone());
+        if stops.is_empty() {
+            return Ok(is_complete);
         }
         stops.dedup();
-        let stops: Vec<String> = stops.iter().map(ToString::to_string).collect();
-        if stops.is_empty() {
-            Ok(is_complete)
-        } else {
-            Err(Failure::Refused(stops.join(NEXT_COMPLAINT)))
+        let (transient, lasting): (Vec<_>, Vec<_>) = stops.into_iter().partition(is_transient);
+        let joined = |stops: &[Failure]| {
+            let lines: Vec<String> = stops.iter().map(ToString::to_string).collect();
+            lines.join(NEXT_COMPLAINT)
+        };
+        if !lasting.is_empty() {
+            return Err(Failure::Refused(joined(&lasting)));
         }
+        let lost = transient.iter().find(|it| it.is_of_the_connection());
+        Err(lost.map_or_else(|| Failure::Inconclusive(joined(&transient)), Clone::clone))
     }
 
     /// The selected topics that have not been promoted.
@@ -305,10 +346,10 @@ impl Run<'_> {
                 copied_bytes: places()
                     .filter_map(|(at, _)| Some(self.copies.get(at)?.bytes))
                     .sum(),
-                state: if topic.is_promoted {
-                    "promoted"
-                } else {
-                    "mirror"
+                state: match (topic.is_promoted, self.arguments.detach) {
+                    (false, _) => "mirror",
+                    (true, false) => "promoted",
+                    (true, true) => "detached",
                 },
             }
         });

@@ -1,6 +1,5 @@
 //! Copies group offsets. They are never lowered, and never lie past the copied records.
 
-use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use super::Run;
@@ -10,6 +9,7 @@ use crate::output::{Failure, check};
 
 /// ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID and REBALANCE_IN_PROGRESS: the group has members.
 const ACTIVE: [i16; 3] = [22, 25, 27];
+const METADATA_TOO_LARGE: i16 = 12;
 
 impl Run<'_> {
     /// Returns why some offsets were not copied, which has been printed as warnings.
@@ -39,18 +39,27 @@ impl Run<'_> {
                     .filter(|_| is_mirror);
                 let Some(log) = log else { continue };
                 let (topic, partition) = place;
-                let why = match there.get(place).map(|there| there.offset.cmp(&it.offset)) {
-                    Some(Ordering::Equal) => continue,
-                    Some(Ordering::Greater) => "the target has a higher one, which is kept",
-                    _ if it.offset > log.end => "it is past the end of the log",
+                let offset = it.offset;
+                let why = match there.get(place) {
+                    Some(there) if (there.offset, &there.metadata) == (offset, &it.metadata) => {
+                        continue;
+                    }
+                    // A rewind on the source looks the same as a consumer on the target.
+                    Some(there) if there.offset > offset => {
+                        "the target has a higher one, which is kept; make them equal with \
+                         `fencepost group reset-offsets`"
+                    }
+                    _ if offset > log.end => {
+                        "it is past the end of the log; reset it on the source"
+                    }
                     _ => {
-                        wanted.push((place, it.offset, it.metadata.as_str()));
+                        wanted.push((place, offset, it.metadata.as_str()));
                         continue;
                     }
                 };
-                self.warn(&format!(
-                    "group {name}: the offset on {topic}-{partition} is not copied: {why}"
-                ));
+                let why =
+                    format!("group {name}: the offset on {topic}-{partition} is not copied: {why}");
+                self.warn(skipped.push_mut(why));
             }
             if wanted.is_empty() {
                 continue;
@@ -64,6 +73,12 @@ impl Run<'_> {
                         "group {name} is active on the target, so its offsets are not copied"
                     );
                     self.warn(skipped.push_mut(why));
+                }
+                Some(METADATA_TOO_LARGE) => {
+                    return Err(Failure::Refused(format!(
+                        "offsets of group {name} on the target: OFFSET_METADATA_TOO_LARGE (12); \
+                         raise offset.metadata.max.bytes there"
+                    )));
                 }
                 code => check(code.unwrap_or(0), || {
                     format!("offsets of group {name} on the target")

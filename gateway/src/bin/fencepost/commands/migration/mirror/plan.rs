@@ -6,13 +6,12 @@ use store_adapter::ids::{ProducerEpoch, ProducerId, Sequence};
 use uuid::Uuid;
 
 use crate::client::batches::split;
-use crate::client::cursor::BARREN_MAX;
 use crate::client::remote::{Bounds, Fetched};
 use crate::client::topics::Place;
 use crate::output::Failure;
 
 /// The largest batch that the default store takes.
-const BATCH_LEN_MAX: usize = 64 << 20;
+pub(in crate::commands::migration) const BATCH_LEN_MAX: usize = 64 << 20;
 /// The largest gap, which takes 65,536 fillers.
 const GAP_MAX: i64 = 1 << 47;
 const START_OVER: &str = "delete the topic on the target to copy it again";
@@ -30,7 +29,10 @@ pub(super) struct Copy {
     pub(super) goal: Bounds,
     /// When the copy was last known to be complete; `None` during the first copy.
     pub(super) caught_up_ms: Option<i64>,
-    barren: u32,
+    /// When the first copy got its first records, until it is complete.
+    pub(super) first_ms: Option<i64>,
+    /// Consecutive fetches of this partition alone that were empty.
+    pub(super) empty_fetches: u32,
     pub(super) bytes: u64,
     pub(super) stopped: Option<Failure>,
 }
@@ -74,7 +76,8 @@ impl Copy {
             log: None,
             goal: Bounds::default(),
             caught_up_ms: None,
-            barren: 0,
+            first_ms: None,
+            empty_fetches: 0,
             bytes: 0,
             stopped: None,
         }
@@ -146,13 +149,10 @@ impl Copy {
             return Ok(import);
         }
         let mut rest = fetched.data.records.unwrap_or_default();
-        self.barren = if rest.is_empty() {
-            self.barren + u32::from(fetched.is_barren)
-        } else {
-            0
-        };
-        let is_tail_gone = self.barren >= BARREN_MAX && self.tombstone_ms.is_some();
-        let mut reached = if is_tail_gone { self.goal.end } else { log.end };
+        if !rest.is_empty() {
+            self.empty_fetches = 0;
+        }
+        let mut reached = log.end;
         while let Some(batch) = split(&mut rest)? {
             let header = *batch.header();
             if std::mem::take(&mut is_unchecked) {
@@ -172,9 +172,43 @@ impl Copy {
             reached,
             import.log.last.map_or(-1, |last| last.max_timestamp),
         )?;
-        if !is_unchecked || is_tail_gone {
+        if !is_unchecked {
             import.log.checked = Some(fetched.leader_epoch);
         }
+        if self.caught_up_ms.is_none() && !import.records.is_empty() {
+            self.first_ms = self.first_ms.or(now_ms);
+        }
+        Ok(import)
+    }
+
+    /// What to import if the source keeps returning nothing for the rest of a compacted partition.
+    /// `last` is a fetch of its last offset. Compaction is then the likely cause, but no response
+    /// proves it, and a filler cannot be undone.
+    pub(super) fn plan_empty_tail(
+        &mut self,
+        log: Log,
+        last: &Fetched,
+        skips_deleted: bool,
+    ) -> Result<Import, String> {
+        let mut import = Import {
+            records: BytesMut::new(),
+            log,
+        };
+        let end = self.goal.end;
+        if !last.is_empty() || last.data.high_watermark != end || last.topic_id != self.source_id {
+            return Ok(import);
+        }
+        if log.end < end && !skips_deleted {
+            return Err(format!(
+                "the source returns no records for its last offsets, {} to {}; if compaction \
+                 removed them, write one more record to the partition, or pass --skip-deleted",
+                log.end.max(self.goal.start),
+                end - 1
+            ));
+        }
+        import.fill(end, log.last.map_or(-1, |last| last.max_timestamp))?;
+        import.log.checked = Some(last.leader_epoch);
+        self.empty_fetches = 0;
         Ok(import)
     }
 
@@ -198,8 +232,8 @@ impl Copy {
 
     /// A gap may hide a tombstone or a marker that records copied earlier depend on.
     fn check_gap(&self, log: Log, next: i64, now_ms: Option<i64>) -> Result<(), String> {
-        let (Some(now), Some(since), Some(limit)) = (now_ms, self.caught_up_ms, self.tombstone_ms)
-        else {
+        let since = self.first_ms.or(self.caught_up_ms);
+        let (Some(now), Some(since), Some(limit)) = (now_ms, since, self.tombstone_ms) else {
             return Ok(());
         };
         if next <= log.end || log.end <= self.goal.start || now.saturating_sub(since) <= limit {
@@ -207,7 +241,8 @@ impl Copy {
         }
         Err(format!(
             "the copy fell behind by more than delete.retention.ms, and the source has compacted \
-             offset {}, so tombstones may be lost; {START_OVER}, or pass --skip-deleted",
+             offset {}, so tombstones may be lost; raise that config on the source and \
+             {START_OVER}, or pass --skip-deleted and verify the copy",
             log.end
         ))
     }

@@ -23,10 +23,12 @@ fn batch(offset: i64, number: u8) -> Bytes {
 
 fn fetched(batches: &[Bytes]) -> Fetched {
     Fetched {
-        data: PartitionData::default().with_records(Some(batches.concat().into())),
+        data: PartitionData::default()
+            .with_high_watermark(20)
+            .with_records(Some(batches.concat().into())),
         topic_id: Uuid::nil(),
         leader_epoch: 5,
-        is_barren: batches.is_empty(),
+        is_throttled: false,
     }
 }
 
@@ -154,6 +156,23 @@ fn a_compacted_gap_is_filled_only_while_its_tombstones_are_kept() {
             .unwrap_err()
             .contains("tombstones may be lost")
     );
-    let tails = [(); 3].map(|()| shape(plan(&[], 1_000).unwrap()));
-    assert_eq!(tails, [vec![], vec![], vec![(10, 19, 0)]]);
+}
+
+#[test]
+fn empty_responses_become_a_gap_only_on_request() {
+    let mut copy = copy(0, 20, Some(100));
+    for _ in 0..10 {
+        let import = copy.plan(resumed(), (9, fetched(&[])), None);
+        assert_eq!(shape(import.unwrap()), []);
+    }
+    let mut tail = |last: Fetched, skips| copy.plan_empty_tail(resumed(), &last, skips).map(shape);
+    let error = tail(fetched(&[]), false).unwrap_err();
+    assert!(error.contains("last offsets, 10 to 19"), "{error}");
+    assert_eq!(tail(fetched(&[]), true).unwrap(), [(10, 19, 0)]);
+    let (mut throttled, mut grown) = (fetched(&[]), fetched(&[]));
+    throttled.is_throttled = true;
+    grown.data.high_watermark = 21;
+    for last in [throttled, grown, fetched(&[batch(18, 2)])] {
+        assert_eq!(tail(last, true).unwrap(), []);
+    }
 }

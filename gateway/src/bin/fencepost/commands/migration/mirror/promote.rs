@@ -1,6 +1,6 @@
 //! The cut-over: turns mirrors into ordinary topics. It cannot be undone.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -27,6 +27,9 @@ impl Run<'_> {
         let mirrors = self.mirrors();
         self.source.client.pause(QUIET).await;
         let mut reasons = self.unfinished(&mirrors).await?;
+        let mut new = self.arguments.selection.matching(&self.source.cluster);
+        new.retain(|name| !self.topics.contains_key(name));
+        reasons.extend(new.iter().map(|it| format!("topic {it} was just created")));
         let groups = self
             .arguments
             .selection
@@ -47,11 +50,11 @@ impl Run<'_> {
                     .map(|why| format!("group {name}: {why}")),
             );
         }
-        if reasons.is_empty() {
-            reasons = self.commit_offsets(&groups).await?;
-        }
         let advice = "nothing was promoted; stop those clients and run the command again";
         fail_for(reasons, advice)?;
+        let advice = "nothing was promoted, because those groups would resume at other records; \
+                      correct their offsets, or leave them out with --groups";
+        fail_for(self.commit_offsets(&groups).await?, advice)?;
         self.make_writable().await?;
         let advice = "the topics are promoted, but a client still used the source; its last \
                       records are not on the target";
@@ -61,10 +64,12 @@ impl Run<'_> {
     /// How the source's partitions differ from their copies.
     async fn unfinished(&mut self, topics: &[String]) -> Result<Vec<String>, Failure> {
         self.source.refresh().await?;
-        let bounds = all(self
-            .source
-            .bounds(&self.source.cluster.places(topics))
-            .await)?;
+        // A partition that the source no longer lists is an error.
+        let copied = self.copies.keys();
+        let copied = copied.filter(|place| topics.binary_search(&place.0).is_ok());
+        let listed = self.source.cluster.places(topics);
+        let places: BTreeSet<&Place> = copied.chain(&listed).collect();
+        let bounds = all(self.source.bounds(places).await)?;
         let reasons = bounds.iter().filter_map(|(place, bounds)| {
             let copied = self
                 .copies

@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use gateway::config::TopicRules;
-use gateway::import::{CONFIGS, COPIED_CONFIG, SOURCE_CONFIG};
-use gateway::topic_config::{self, keys};
+use gateway::import::{COPIED_CONFIG, SOURCE_CONFIG};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::incremental_alter_configs_request::{
@@ -15,60 +13,41 @@ use kafka_protocol::messages::{
 };
 
 use super::plan::Copy;
-use super::{ROUND_PAUSE, Run};
+use super::{ROUND_PAUSE, Run, is_transient};
 use crate::client::configs::{self, Described, OF_TOPIC, Source};
 use crate::client::remote::{Bounds, Remote, all};
 use crate::client::topics::{Place, text};
+use crate::commands::migration::portable::{self, Configs, Portable, portable};
 use crate::output::{Failure, check, check_said};
 
 /// REQUEST_TIMED_OUT, TOPIC_ALREADY_EXISTS and INVALID_PARTITIONS: the change may have been made,
 /// by a retry or by another mirror. The next refresh of the topics shows whether it was.
 const MAYBE_DONE: [i16; 3] = [7, 36, 37];
 
-type Configs = BTreeMap<String, String>;
-
 #[derive(Debug)]
 pub(super) struct Topic {
     pub(super) is_promoted: bool,
-}
-
-/// The configs that a mirror gets, and why others are left out. Values that have an effect are
-/// copied even where the source has its default, because the target's default might delete data.
-pub(in crate::commands::migration) fn portable(source: &Described) -> (Configs, Vec<String>) {
-    let (mut kept, mut skipped) = (Configs::new(), Vec::new());
-    for (key, config) in source {
-        let has_effect = keys::find(key).is_some_and(|it| matches!(it.usage, keys::Use::Rules(_)));
-        let is_wanted =
-            (has_effect || config.source == Source::Topic) && !CONFIGS.contains(&key.as_str());
-        let Some(value) = config.value.clone().filter(|_| is_wanted) else {
-            continue;
-        };
-        let alone = Configs::from([(key.clone(), value)]);
-        match topic_config::applied(&TopicRules::default(), &alone)
-            .refused
-            .pop()
-        {
-            None => kept.extend(alone),
-            Some(why) => skipped.push(why),
-        }
-    }
-    (kept, skipped)
 }
 
 impl Run<'_> {
     /// Brings the target's topics into line, and lists their partitions in `copies`.
     pub(super) async fn sync_topics(&mut self) -> Result<(), Failure> {
         let mut late = None;
-        while !self.look_at_topics().await? {
-            let now = self.target.client.monotonic();
-            if now > *late.get_or_insert(self.target.deadline()) {
-                return Err(Failure::TimedOut(
-                    "the target has not applied a topic change".to_owned(),
-                ));
+        loop {
+            let failure = match self.look_at_topics().await {
+                Ok(true) => return Ok(()),
+                Ok(false) => {
+                    Failure::TimedOut("the target has not applied a topic change".to_owned())
+                }
+                // A topic is being created or deleted. A lost connection was retried already.
+                Err(why) if is_transient(&why) && !why.is_of_the_connection() => why,
+                Err(why) => return Err(why),
+            };
+            if self.target.client.monotonic() > *late.get_or_insert(self.target.deadline()) {
+                return Err(failure);
             }
             self.target.client.pause(ROUND_PAUSE / 4).await;
         }
-        Ok(())
     }
 
     /// Returns whether nothing had to be changed.
@@ -103,15 +82,25 @@ impl Run<'_> {
                     self.check_complete(&name, there).await?;
                 }
             }
-            checked.push((name, configs?, there));
+            let configs = configs?;
+            if there.is_none_or(configs::is_mirror)
+                && let Some(why) = portable(&configs).blockers.pop()
+            {
+                return Err(Failure::Refused(format!(
+                    "topic {name}: {why}, or leave the topic out with --topics"
+                )));
+            }
+            checked.push((name, configs, there));
         }
-        for name in std::mem::take(&mut self.topics)
-            .into_keys()
-            .filter(|it| !names.contains(it))
-        {
-            self.warn(&format!(
-                "topic {name} was deleted on the source; its mirror is kept"
-            ));
+        let gone = (self.topics).extract_if(.., |name, _| names.binary_search(name).is_err());
+        for (name, _) in gone.collect::<Vec<_>>() {
+            let why = format!("topic {name} was deleted on the source; its mirror is kept");
+            if !self.arguments.follow {
+                return Err(Failure::Refused(format!(
+                    "{why}, but may be incomplete. Run the command again for the other topics"
+                )));
+            }
+            self.warn(&why);
         }
         let mut is_settled = true;
         for (name, configs, there) in checked {
@@ -168,7 +157,11 @@ impl Run<'_> {
         source: &Described,
         there: Option<&Described>,
     ) -> Result<bool, Failure> {
-        let (mut wanted, skipped) = portable(source);
+        let Portable {
+            kept: mut wanted,
+            skipped,
+            ..
+        } = portable(source);
         for why in skipped {
             self.warn(&format!("topic {name}: a config is not copied: {why}"));
         }
@@ -198,7 +191,7 @@ impl Run<'_> {
                 .map(|()| false);
         }
         let retention =
-            configs::value(source, "delete.retention.ms").and_then(|it| it.parse().ok());
+            portable::value(source, "delete.retention.ms").and_then(|it| it.parse().ok());
         let tombstone_ms = configs::is_compacted(source).then_some(retention.unwrap_or(i64::MAX));
         for (place, _) in self.source.cluster.of(name) {
             let new = || Copy::new(place.clone(), self.source.cluster.topic_id(name));

@@ -10,7 +10,7 @@ use crate::client::topics::Place;
 use crate::commands::group::plan;
 use crate::commands::migration::counted;
 use crate::commands::migration::report::{Level, Report};
-use crate::output::Failure;
+use crate::output::{Failure, complain};
 
 /// By group, under LEFT's topic names.
 type Offsets = BTreeMap<String, Result<BTreeMap<Place, i64>, Failure>>;
@@ -111,7 +111,7 @@ impl Resumption {
         report: &mut Report,
     ) -> Result<String, Failure> {
         let latest = read(verify, &mut sides.left, topics, "").await?;
-        let mut reset = String::new();
+        let mut reset = Vec::new();
         for (group, offsets) in &self.left {
             let subject = &format!("group {group}");
             let offsets = match (offsets, self.right.get(group)) {
@@ -121,7 +121,7 @@ impl Resumption {
                 }
                 (Ok(offsets), _) => offsets,
             };
-            let mut equal = 0;
+            let (mut equal, mut proven) = (0, 0);
             for (place, &offset) in offsets {
                 // A partition that is missing on a side is a difference of its own.
                 let Ok(pair) = pairs
@@ -153,18 +153,40 @@ impl Resumption {
                             format!("{}-{}: {why}", place.0, place.1),
                         );
                     }
-                    None => equal += 1,
+                    None => {
+                        equal += 1;
+                        proven += usize::from(matches!(pair.outcome, Outcome::Equal(_)));
+                    }
                 }
             }
-            if equal > 0 {
-                let detail = format!(
-                    "resumes at the same record in {}",
-                    counted(equal, "partition")
-                );
+            let partitions = counted(offsets.len(), "partition");
+            if proven == offsets.len() {
+                let detail = format!("resumes at the same record in {partitions}");
                 report.add(Level::Pass, subject, "offsets", detail);
+            } else if equal > 0 {
+                let detail = format!("the offsets match in {equal} of {partitions}");
+                report.add(Level::Note, subject, "offsets", detail);
             }
         }
-        Ok(reset)
+        self.add_extra(&latest, report);
+        let is_whole =
+            reset.len() == self.commits().count() && self.left.values().all(Result::is_ok);
+        if verify.offsets_out.is_some() && !is_whole {
+            complain(&"warning: --offsets-out lacks offsets that could not be read or located");
+        }
+        Ok(reset.concat())
+    }
+
+    /// Notes the offsets that only RIGHT has, such as those that were deleted on LEFT.
+    fn add_extra(&self, left: &Offsets, report: &mut Report) {
+        for (group, offsets) in &self.right {
+            let places = offsets.iter().flat_map(BTreeMap::keys);
+            let extra = places.filter(|it| find(left, group, it).is_none()).count();
+            if extra > 0 && left.get(group).is_none_or(Result::is_ok) {
+                let detail = format!("only RIGHT has offsets in {}", counted(extra, "partition"));
+                report.add(Level::Note, format!("group {group}"), "offsets", detail);
+            }
+        }
     }
 
     /// `None` if the group resumes at the same record.
@@ -197,7 +219,10 @@ impl Resumption {
                 format!("offset {offset} of LEFT cannot be located, as the logs differ before it");
             return Ok(Some((Level::Unknown, why)));
         };
-        if found == expected || (pairing == Match::Offset && (offset..=latest).contains(&found)) {
+        let by_offset = pairing == Match::Offset;
+        // The same offset is no longer the same record if only LEFT has deleted it.
+        let is_deleted = by_offset && pair.bounds.iter().any(|[left, _]| latest < left.start);
+        if !is_deleted && (found == expected || (by_offset && (offset..=latest).contains(&found))) {
             return Ok(None);
         }
         // Records that LEFT has deleted cannot be skipped.
@@ -206,6 +231,9 @@ impl Resumption {
             _ => expected,
         };
         let bounds = all(right.bounds([&pair.right]).await)?[&pair.right];
+        if is_deleted && found < bounds.start {
+            return Ok(None);
+        }
         let between = expected.min(found).max(bounds.start)..expected.max(found).min(bounds.stable);
         let count = Cursor::new(right, &pair.right, between, pair.is_compacted)
             .count()

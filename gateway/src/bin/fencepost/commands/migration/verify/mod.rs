@@ -7,7 +7,6 @@ mod table;
 mod topics;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -84,6 +83,10 @@ impl Verify {
     /// Runs the command.
     pub(crate) async fn run(self) -> Result<String, Failure> {
         self.reporting.begin()?;
+        if let Some(path) = &self.offsets_out {
+            // If this run fails, no earlier plan is left to be applied.
+            write_file(path, "")?;
+        }
         let report = Box::pin(self.compare()).await.map_err(incomplete)?;
         self.reporting.finish(report)
     }
@@ -104,13 +107,8 @@ impl Verify {
         let title = format!("fencepost verify {} {}", self.left, self.right);
         let mut report = Report::new(title, ["different", "inconclusive", "note", "equal"]);
         let topics = self.selection.required(&mut sides.left).await?;
-        if sides.left.cluster.id == sides.right.cluster.id && self.right_prefix.is_none() {
-            report.add(
-                Level::Note,
-                "cluster",
-                "id",
-                "both sides have the same cluster id",
-            );
+        if self.on_right("").is_empty() {
+            compare_identities(sides, &mut report);
         }
         // Before the bounds, so that every offset lies within what is compared.
         let mut groups = Resumption::read(self, sides, &topics).await?;
@@ -169,40 +167,53 @@ impl Verify {
     }
 }
 
-/// One finding for the equal partitions of each topic, and one for each other partition.
+/// A cluster always equals itself.
+fn compare_identities(sides: &Sides, report: &mut Report) {
+    let (left, right) = (&sides.left.cluster, &sides.right.cluster);
+    let is_shared = |address: &&String| right.brokers.values().any(|it| it == *address);
+    if let Some(address) = left.brokers.values().find(is_shared) {
+        let why = format!("both sides advertise {address}, so a broker is compared with itself");
+        report.add(Level::Unknown, "cluster", "id", why);
+    } else if left.id == right.id {
+        let why = "both sides have the same cluster id";
+        report.add(Level::Note, "cluster", "id", why);
+    }
+}
+
+/// One finding for the equal partitions of each topic, and one for each other partition. A topic is
+/// equal only if all of it is.
 fn add_partitions(pairs: &[Pair], report: &mut Report) {
     let is_moving = pairs.iter().any(Pair::has_right_moved);
-    let mut equal: BTreeMap<&str, (u32, u64)> = BTreeMap::new();
-    for pair in pairs {
-        let subject = format!("partition {}-{}", pair.left.0, pair.left.1);
-        if let Some(note) = &pair.note {
-            report.add(Level::Note, &subject, "bounds", note);
-        }
-        let (level, detail) = match &pair.outcome {
-            Outcome::Equal(records) => {
-                let sum = equal.entry(&pair.left.0).or_default();
-                *sum = (sum.0 + 1, sum.1 + records);
-                continue;
+    for pairs in pairs.chunk_by(|a, b| a.left.0 == b.left.0) {
+        let (mut equal, mut records) = (0, 0);
+        for pair in pairs {
+            let subject = format!("partition {}-{}", pair.left.0, pair.left.1);
+            if let Some(note) = &pair.note {
+                report.add(Level::Note, &subject, "bounds", note);
             }
-            Outcome::Behind(why) if is_moving => (
-                Level::Unknown,
-                format!("{why}; RIGHT is still being written to"),
-            ),
-            Outcome::Different(why) | Outcome::Behind(why) => (Level::Fail, why.clone()),
-            Outcome::Open(why) | Outcome::Unreadable(why) => (Level::Unknown, why.clone()),
-        };
-        report.add(level, subject, "records", detail);
-    }
-    for (topic, (partitions, records)) in equal {
-        let (records, partitions) = (
-            counted(records, "committed record"),
-            counted(partitions, "partition"),
-        );
-        report.add(
-            Level::Pass,
-            format!("topic {topic}"),
-            "records",
-            format!("{records} in {partitions}"),
-        );
+            let (level, detail) = match &pair.outcome {
+                Outcome::Equal(count) => {
+                    (equal, records) = (equal + 1, records + count);
+                    continue;
+                }
+                Outcome::Behind(why) if is_moving => (
+                    Level::Unknown,
+                    format!("{why}; RIGHT is still being written to"),
+                ),
+                Outcome::Different(why) | Outcome::Behind(why) => (Level::Fail, why.clone()),
+                Outcome::Open(why) | Outcome::Unreadable(why) => (Level::Unknown, why.clone()),
+            };
+            report.add(level, subject, "records", detail);
+        }
+        let subject = format!("topic {}", pairs[0].left.0);
+        let records = counted(records, "committed record");
+        let partitions = counted(pairs.len(), "partition");
+        if equal == pairs.len() && !report.has_problem(&subject) {
+            let detail = format!("{records} in {partitions}");
+            report.add(Level::Pass, subject, "records", detail);
+        } else if equal > 0 {
+            let detail = format!("the records match in {equal} of {partitions}: {records}");
+            report.add(Level::Note, subject, "records", detail);
+        }
     }
 }

@@ -135,9 +135,18 @@ impl Pair {
             }
             compared => compared.map(|(paired, _)| paired),
         };
-        Ok(match compared {
-            Ok(records) => by_bounds.unwrap_or(Outcome::Equal(records)),
-            Err(why) => Outcome::Different(why),
+        Ok(match (compared, by_bounds) {
+            (Err(why), _) => Outcome::Different(why),
+            (Ok(records), None) => Outcome::Equal(records),
+            (Ok(_), Some(Outcome::Different(why))) => {
+                let extra = left.end.max(right.start)..right.stable;
+                Outcome::Different(why + &reading.show_first([0..0, extra]).await)
+            }
+            (Ok(_), Some(Outcome::Behind(why))) => {
+                let missing = right.end.max(left.start)..left.stable;
+                Outcome::Behind(why + &reading.show_first([missing, 0..0]).await)
+            }
+            (Ok(_), Some(outcome)) => outcome,
         })
     }
 

@@ -150,6 +150,20 @@ impl Reading<'_> {
         ]
     }
 
+    /// For `--show-records`: the first record in each of these ranges, if it can be read.
+    pub(super) async fn show_first(&mut self, ranges: [Range<i64>; 2]) -> String {
+        let (rules, mut shown) = (self.rules(), String::new());
+        if rules.shows_records {
+            self.ranges = ranges;
+            for (side, mut cursor) in ["LEFT", "RIGHT"].into_iter().zip(self.cursors()) {
+                if let Ok(Some(entry)) = cursor.next().await {
+                    shown += &rules.show(side, &entry);
+                }
+            }
+        }
+        shown
+    }
+
     fn table<V: Default>(&self) -> Table<V> {
         Table::new((usize::from(self.verify.memory) << 20) / WORKERS)
     }
@@ -341,8 +355,11 @@ impl Reading<'_> {
         let [one, two] =
             offsets.map(|it| it.map_or("absent".to_owned(), |it| format!("at offset {it}")));
         let keys = counted(differing, "key");
+        let ranges = offsets.map(|it| it.map_or(0..0, |at| at..at.saturating_add(1)));
+        let shown = self.show_first(ranges).await;
         Ok(Err(format!(
-            "the last record differs for {keys}; the first is {one} on LEFT and {two} on RIGHT"
+            "the last record differs for {keys}; the first is {one} on LEFT and {two} on \
+             RIGHT{shown}"
         )))
     }
 

@@ -8,6 +8,7 @@ use kafka_protocol::error::ResponseError;
 use super::partition::Pair;
 use super::{Match, Sides, Verify};
 use crate::client::configs::{self, Described, Source};
+use crate::commands::migration::portable;
 use crate::commands::migration::report::{Level, Report};
 use crate::output::{Failure, check};
 
@@ -102,7 +103,12 @@ fn compare_configs(both: [&Described; 2], subject: &str, report: &mut Report) {
         .into_iter()
         .filter(|key| !import::CONFIGS.contains(key))
     {
-        let values = both.map(|configs| configs::value(configs, key).unwrap_or("absent"));
+        let values = both.map(|configs| portable::value(configs, key));
+        if values == [None; 2] && ESSENTIAL.contains(&key) {
+            let detail = format!("neither side reports {key}");
+            report.add(Level::Unknown, subject, "configs", detail);
+        }
+        let values = values.map(|value| value.unwrap_or("absent"));
         // The order of a list does not matter.
         let [one, two] = values.map(|it| it.split(',').map(str::trim).collect::<BTreeSet<_>>());
         if one != two {

@@ -1,0 +1,84 @@
+//! Translates the topic configs of a source cluster into those of Fencepost: pure.
+
+use std::collections::BTreeMap;
+
+use gateway::config::TopicRules;
+use gateway::import::CONFIGS;
+use gateway::topic_config::{self, keys};
+
+use crate::client::configs::{self, Described, Source};
+
+pub(super) type Configs = BTreeMap<String, String>;
+
+const UNLIMITED: &str = "9223372036854775807";
+/// Every source must report these.
+const REQUIRED: [&str; 2] = ["cleanup.policy", "retention.ms"];
+/// With the target's default for one of these, it could delete records that the source keeps.
+const RETENTION: [&str; 5] = [
+    "cleanup.policy",
+    "retention.ms",
+    "retention.bytes",
+    "delete.retention.ms",
+    "min.compaction.lag.ms",
+];
+const TIME_LIMITS: [&str; 2] = [
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
+];
+/// Kafka before 4.0 applies it where one of [`TIME_LIMITS`] is unlimited or does not exist yet.
+const OLD_TIME_LIMIT: &str = "message.timestamp.difference.max.ms";
+
+/// The configs that a mirror gets.
+#[derive(Debug, Default)]
+pub(super) struct Portable {
+    pub(super) kept: Configs,
+    /// Why others are skipped.
+    pub(super) skipped: Vec<String>,
+    /// Why the topic must not be mirrored.
+    pub(super) blockers: Vec<String>,
+}
+
+/// The value of a config, as Fencepost expresses it.
+pub(super) fn value<'a>(source: &'a Described, key: &str) -> Option<&'a str> {
+    match (key, configs::value(source, key)) {
+        // Redpanda's values for "keep forever".
+        ("cleanup.policy", Some("none")) => Some(""),
+        ("delete.retention.ms", Some(ms)) if ms.starts_with('-') => Some(UNLIMITED),
+        (_, None | Some(UNLIMITED)) if TIME_LIMITS.contains(&key) => {
+            configs::value(source, OLD_TIME_LIMIT).or(Some(UNLIMITED))
+        }
+        (_, value) => value,
+    }
+}
+
+/// Values that have an effect are copied even where the source has its default, because the
+/// target's default might delete data.
+pub(super) fn portable(source: &Described) -> Portable {
+    let mut found = Portable::default();
+    let is_wanted = |key: &&str| {
+        let has_effect = keys::find(key).is_some_and(|it| matches!(it.usage, keys::Use::Rules(_)));
+        let is_set = source[*key].source == Source::Topic;
+        let is_derived = *key == OLD_TIME_LIMIT || TIME_LIMITS.contains(key);
+        (has_effect || is_set) && !is_derived && !CONFIGS.contains(key)
+    };
+    let listed = source.keys().map(String::as_str).filter(is_wanted);
+    for key in listed.chain(TIME_LIMITS) {
+        let Some(value) = value(source, key) else {
+            continue;
+        };
+        let alone = Configs::from([(key.to_owned(), value.to_owned())]);
+        let mut applied = topic_config::applied(&TopicRules::default(), &alone);
+        match applied.refused.pop() {
+            None => found.kept.extend(alone),
+            Some(why) if RETENTION.contains(&key) => found.blockers.push(why),
+            Some(why) => found.skipped.push(why),
+        }
+    }
+    let missing = REQUIRED.iter().filter(|key| value(source, key).is_none());
+    let missing = missing.map(|key| format!("the source does not report {key}"));
+    found.blockers.extend(missing);
+    for why in &mut found.blockers {
+        *why = format!("{why}. The target's default could delete records, so set it on the source");
+    }
+    found
+}
