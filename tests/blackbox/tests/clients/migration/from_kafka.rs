@@ -1,15 +1,19 @@
 use std::collections::BTreeMap;
 use std::process::Command;
+use std::time::Duration;
 
 use blackbox::cluster::Cluster;
 use blackbox::flights::child::{Running, Streams, java, java_from, with};
 use blackbox::flights::wall::Deadline;
 use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::migration::{Log, command, expect, expect_text, spawn};
-use blackbox::process::cache_dir;
+use blackbox::oracle::class_path;
+use blackbox::process::{cache_dir, repository};
 use blackbox::raw::batch::BatchSpec;
 use blackbox::raw::route::{self, Duty};
-use blackbox::raw::{RawClient, group, txn};
+use blackbox::raw::{RawClient, group, ops, txn};
+use kafka_protocol::messages::ListOffsetsRequest;
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 
 use super::{eventually, kafka, kcat, run};
 
@@ -179,6 +183,92 @@ async fn kafka_is_mirrored_into_three_brokers_through_kills() {
 }
 
 #[tokio::test]
+#[ignore = "stage kafka: needs Apache Kafka and kcat"]
+async fn slow_tiered_storage_costs_a_compacted_topic_no_records() {
+    let dir = tempfile::tempdir().unwrap();
+    let plugin = dir.path().join("plugin");
+    let mut javac = Command::new("javac");
+    javac.arg(repository().join("tests/oracle/SlowStorage.java"));
+    javac
+        .args(["-cp", &class_path().unwrap(), "-d"])
+        .arg(&plugin);
+    run(javac, "", "");
+    let source = kafka(&[
+        ("remote.log.storage.system.enable", "true"),
+        ("remote.log.storage.manager.class.name", "SlowStorage"),
+        (
+            "remote.log.storage.manager.class.path",
+            plugin.to_str().unwrap(),
+        ),
+        ("remote.log.metadata.manager.listener.name", "PLAINTEXT"),
+        ("rlmm.config.remote.log.metadata.topic.num.partitions", "1"),
+        (
+            "rlmm.config.remote.log.metadata.topic.replication.factor",
+            "1",
+        ),
+        ("rlmm.config.remote.log.metadata.topic.min.isr", "1"),
+        ("remote.log.manager.task.interval.ms", "200"),
+        ("log.initial.task.delay.ms", "200"),
+        ("log.retention.check.interval.ms", "200"),
+    ]);
+    let target = Gateway::start(&dir.path().join("data"), &GatewayOptions::default()).unwrap();
+    let (from, to) = (&source.address(), &target.address());
+    let tiered = "-c remote.storage.enable=true -c local.retention.ms=1 -c segment.bytes=1048576";
+    expect(0, &format!("topic create events -p 4 {tiered} -b {from}"));
+    expect(
+        0,
+        &format!("topic create users -p 4 -c cleanup.policy=compact -b {from}"),
+    );
+    let events = format!("{}\n", "x".repeat(999)).repeat(2_000);
+    let users: Vec<String> = (0..1_000).map(|n| format!("user-{n}:{n}\n")).collect();
+    for partition in 0..4 {
+        kcat(from, &format!("-P -t events -p {partition}"), &events);
+        kcat(
+            from,
+            &format!("-P -K: -t users -p {partition}"),
+            &users.concat(),
+        );
+    }
+    let client = &mut RawClient::connect(from).await.unwrap();
+    let mut pace = tokio::time::interval(Duration::from_millis(200));
+    let offloaded = async {
+        while local_starts(client).await.iter().any(|offset| *offset <= 0) {
+            pace.tick().await;
+        }
+    };
+    let offloaded = tokio::time::timeout(Duration::from_mins(3), offloaded).await;
+    assert!(offloaded.is_ok(), "{}", source.log().unwrap());
+
+    expect(0, &format!("mirror --from {from} --to {to}"));
+    assert_eq!(kcat(to, "-C -t users -e", "").lines().count(), 4_000);
+    let counts = ["8000 committed records", "4000 committed records"];
+    expect_text(0, &format!("verify {from} {to}"), &counts);
+    expect_text(
+        0,
+        &format!("assess {from}"),
+        &["the size to copy is unknown"],
+    );
+}
+
+/// The first offset of each partition of `events` that is on the broker's disk.
+async fn local_starts(client: &mut RawClient) -> Vec<i64> {
+    let partitions = (0..4).map(|index| {
+        let partition = ListOffsetsPartition::default().with_partition_index(index);
+        partition.with_timestamp(-4)
+    });
+    let topic = ListOffsetsTopic::default().with_name(ops::topic_name("events"));
+    let request = ListOffsetsRequest::default()
+        .with_replica_id((-1).into())
+        .with_topics(vec![topic.with_partitions(partitions.collect())]);
+    let response = client.call(&request, 8).await.unwrap();
+    response.topics[0]
+        .partitions
+        .iter()
+        .map(|it| it.offset)
+        .collect()
+}
+
+#[tokio::test]
 #[ignore = "stage clients: needs a JVM and kcat"]
 async fn consumers_of_imported_batches_outlast_a_failover_without_a_reset() {
     let dir = tempfile::tempdir().unwrap();
@@ -259,7 +349,7 @@ fn kafka_streams_stops_on_kafka_and_resumes_on_fencepost() {
         eventually("all is counted", || counts(broker).lines().count() >= total);
         drop(program.take_stdin().unwrap());
         program
-            .finish(Deadline::after(std::time::Duration::from_mins(2)))
+            .finish(Deadline::after(Duration::from_mins(2)))
             .unwrap();
     };
     count_on(from, 2_000);
