@@ -1,4 +1,4 @@
-//! The README's stuck transaction, and the examples of `docs/clients.md`.
+//! The README's stuck transaction and migration, and the examples of `docs/clients.md`.
 
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use blackbox::gatewayproc::{Gateway, GatewayOptions};
 use blackbox::manual;
+use blackbox::migration::expect;
 use blackbox::oracle::class_path;
 use blackbox::process::{cache_dir, repository};
 use blackbox::wallclock::poll_until;
@@ -103,6 +104,30 @@ fn a_person_sees_why_a_consumer_waits_and_helps_it() {
     );
     reader.asks_until(why, |seen| seen["heldBack"] == 0);
     assert_eq!(reader.types(read_again), "later\n");
+    migrates_after_the_other_steps(&reader);
+}
+
+/// The topics of the README's other steps must not be among those of an ordinary source.
+fn migrates_after_the_other_steps(reader: &Reader<'_>) {
+    let steps = |heading| {
+        let commands = manual::commands("README.md", heading).unwrap().into_iter();
+        commands.filter_map(|it| Some(it.split_once("fencepost ")?.1.to_owned()))
+    };
+    for step in steps("Commit a transaction") {
+        reader.gateway.command(&step, "hello\n").unwrap();
+    }
+    let source = Gateway::start(&reader.dir.join("source"), &GatewayOptions::default()).unwrap();
+    for topic in ["orders", "greetings"] {
+        source.command(&format!("produce {topic}"), "1\n").unwrap();
+    }
+    let steps: Vec<_> = steps("Test a migration")
+        .filter(|it| it.contains("kafka:9092"))
+        .collect();
+    assert_eq!(steps.len(), 3);
+    for step in steps {
+        let step = manual::addressed_to(reader.gateway, &step);
+        expect(0, &step.replace("kafka:9092", &source.address()));
+    }
 }
 
 #[test]
