@@ -397,7 +397,7 @@ async fn a_group_that_would_resume_elsewhere_blocks_promotion() {
     assert_eq!(kit::produce(client, "t", kit::plain(1)).await.0, 44);
     target.commit("rewound", "t", 1).await;
     source.commit("past", "t", 3).await;
-    expect_text(0, &format!("{mirror} --promote"), &["promoted"]);
+    assert!(!expect(0, &mirror).contains("not copied"));
     expect(0, &verify);
 }
 

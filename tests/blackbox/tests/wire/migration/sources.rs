@@ -11,7 +11,8 @@ use blackbox::raw::batch::BatchSpec;
 use blackbox::raw::ops;
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use kafka_protocol::messages::{
-    DescribeConfigsRequest, DescribeLogDirsRequest, FetchRequest, FetchResponse, OffsetFetchRequest,
+    DescribeConfigsRequest, DescribeLogDirsRequest, FetchRequest, FetchResponse, ListGroupsRequest,
+    OffsetFetchRequest,
 };
 
 use super::proxy::Proxy;
@@ -291,6 +292,22 @@ async fn assess_reports_batches_and_metadata_that_a_target_may_reject() {
     large.create(&roomy.address, "large", "").await;
     let assess = format!("assess {}", roomy.address);
     expect_text(0, &assess, &["partition 0 has a batch of 2097"]);
+}
+
+#[test]
+fn a_single_run_does_not_succeed_without_a_topic_that_disappeared() {
+    let (source, proxy, _target, mirror, _) = proxied();
+    source.run("produce t", "1\n");
+    source.run("produce gone", "1\n");
+    // Groups are listed after the topics are created, and before their records are copied.
+    let mut address = Some(source.address.clone());
+    proxy.rewrite(move |_: &ListGroupsRequest, _| {
+        if let Some(address) = address.take() {
+            expect(0, &format!("topic delete gone -b {address}"));
+        }
+    });
+    expect_text(1, &mirror, &["topic gone was deleted", "may be incomplete"]);
+    expect(0, &mirror);
 }
 
 #[test]
