@@ -34,18 +34,21 @@ impl Reply {
 
 pub(super) type Queued = (Command, Reply);
 
-/// Signs that the server is down. A sweep may succeed without a request, so it does not clear
-/// `is_overdue`.
+/// Signs that the server is down or rejects writes. A sweep may succeed without a request, so it
+/// clears only its own.
 #[derive(Debug, Default)]
 pub(super) struct Trouble {
     pub(super) sweep: Option<StoreError>,
+    /// Why the server rejected a commit, until it accepts a comparable one.
+    pub(super) rejection: Option<StoreError>,
     /// A commit has had no outcome for too long.
     pub(super) is_overdue: bool,
 }
 
 impl Trouble {
     fn error(&self) -> Option<StoreError> {
-        self.sweep.clone().or(self.is_overdue.then(no_response))
+        let cause = self.rejection.as_ref().or(self.sweep.as_ref());
+        cause.cloned().or(self.is_overdue.then(no_response))
     }
 }
 
@@ -82,14 +85,22 @@ impl Shard {
         self.trouble.lock().error().map_or(Ok(()), Err)
     }
 
-    /// Notes whether the server responds, and logs when that changes.
+    pub(super) fn is_rejected(&self) -> bool {
+        self.trouble.lock().rejection.is_some()
+    }
+
+    /// Notes whether the server works, and logs when that changes.
     pub(super) fn note(&self, change: impl FnOnce(&mut Trouble)) {
         let (shard, mut trouble) = (self.claim.shard.0, self.trouble.lock());
-        let before = trouble.error().is_some();
+        let (before, was_rejected) = (trouble.error().is_some(), trouble.rejection.is_some());
         change(&mut trouble);
-        let after = trouble.error();
+        let (after, is_rejected) = (trouble.error(), trouble.rejection.is_some());
         drop(trouble);
         match after {
+            Some(error) if is_rejected && !was_rejected => {
+                tracing::warn!(shard, %error, "failed to commit to the store");
+            }
+            None if was_rejected => tracing::info!(shard, "the store accepts commits again"),
             Some(error) if !before => tracing::warn!(shard, %error, "failed to reach the store"),
             None if before => tracing::info!(shard, "the store responds again"),
             _ => {}

@@ -2,18 +2,23 @@
 //!
 //! A round whose outcome is unknown is sent again, unchanged, until it is decided. A read could not
 //! prove that it failed, because the request may still arrive. No other round is sent meanwhile.
+//!
+//! A rejected round takes the shard out of readiness, after which clients may stop writing. The
+//! writer therefore sends probes until the server accepts one.
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
+use uuid::Uuid;
 
 use super::calls::{Core, no_response};
-use super::draft::{Draft, ROUND_BYTES};
+use super::draft::{Command, Draft, ROUND_BYTES};
 use super::log::Log;
 use super::shard::{Queued, Reply, Shard};
-use super::{Claim, Head, Logs, Round};
+use super::{Claim, Head, Logs, Round, Row};
+use crate::ids::LogId;
 use crate::store::StoreError;
 
 /// How long callers wait for a round before they learn that its outcome is unknown.
@@ -22,6 +27,13 @@ const RESEND_MIN: Duration = Duration::from_millis(20);
 const RESEND_MAX: Duration = Duration::from_secs(1);
 /// Between sweeps that find nothing. They also notice an outage while nothing is written.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
+/// Between checks whether a probe is needed.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+/// The log that a probe creates and deletes. No topic has this id.
+const SCRATCH: LogId = LogId {
+    topic: Uuid::nil(),
+    partition: 0,
+};
 
 /// Publishes the logs of a claimed shard, and starts its tasks.
 pub(super) fn start(core: &Arc<Core>, claim: Claim, (round, logs): (i64, Logs)) -> Arc<Shard> {
@@ -37,6 +49,9 @@ pub(super) fn start(core: &Arc<Core>, claim: Claim, (round, logs): (i64, Logs)) 
         queue,
         next: None,
         round,
+        sample: None,
+        failures: failed_commits(core),
+        has_committed: false,
     };
     let runtime = &core.env.runtime;
     drop(runtime.spawn("store-writer", Box::pin(writer.run())));
@@ -61,8 +76,18 @@ async fn sweep(core: Arc<Core>, shard: Arc<Shard>) {
     shard.ended.run_until_cancelled(sweeping).await;
 }
 
+/// Of all shards of this broker.
+fn failed_commits(core: &Core) -> u64 {
+    let totals = core.calls.totals();
+    totals.get("commit").map_or(0, |it| it.failures)
+}
+
+fn rows(round: &Round) -> impl Iterator<Item = &Row> {
+    round.changes.iter().flat_map(|it| &it.rows)
+}
+
 /// Sends a round until its outcome is known, or can no longer be learned.
-async fn decide(core: &Core, round: &Arc<Round>) -> Result<(), StoreError> {
+async fn decide(core: &Core, shard: &Shard, round: &Arc<Round>) -> Result<(), StoreError> {
     let (mut is_unclear, mut pause) = (false, RESEND_MIN);
     loop {
         match core.commit(Arc::clone(round)).await {
@@ -70,10 +95,16 @@ async fn decide(core: &Core, round: &Arc<Round>) -> Result<(), StoreError> {
                 return Err(StoreError::Uncertain { fenced: true });
             }
             Err(StoreError::Uncertain { .. }) => is_unclear = true,
-            outcome @ (Ok(()) | Err(StoreError::Corrupt { .. })) => return outcome,
-            rejected if !is_unclear => return rejected,
-            // This attempt failed, which says nothing about the earlier one.
-            _ => {}
+            outcome @ (Ok(()) | Err(StoreError::Fenced | StoreError::Corrupt { .. })) => {
+                return outcome;
+            }
+            Err(error) => {
+                shard.note(|it| it.rejection = Some(error.clone()));
+                // The failure of this attempt says nothing about an earlier one.
+                if !is_unclear {
+                    return Err(error);
+                }
+            }
         }
         core.env.clock.sleep(pause).await;
         pause = RESEND_MAX.min(pause * 2);
@@ -94,15 +125,31 @@ struct Writer {
     next: Option<Queued>,
     /// The number of the last committed round.
     round: i64,
+    /// The largest batch of the last rejected round that had any.
+    sample: Option<Row>,
+    /// [`failed_commits`] at the last check, and whether this shard has committed since.
+    failures: u64,
+    has_committed: bool,
 }
 
 impl Writer {
     async fn run(mut self) {
         let _ended = self.shard.ended.clone().drop_guard();
         let mut due = Duration::ZERO;
-        while let Some(first) = self.receive().await {
-            self.linger(due).await;
-            let (round, mut replies) = self.plan(first);
+        let mut check = self.core.env.clock.sleep(PROBE_INTERVAL);
+        loop {
+            let (round, mut replies) = tokio::select! {
+                biased;
+                () = &mut check => {
+                    check = self.core.env.clock.sleep(PROBE_INTERVAL);
+                    (self.needs_probe().then(|| self.probe()).flatten(), Vec::new())
+                }
+                first = self.receive() => {
+                    let Some(first) = first else { return };
+                    self.linger(due).await;
+                    self.plan(first)
+                }
+            };
             let outcome = match round {
                 Some(round) => {
                     due = self.core.env.clock.monotonic() + self.core.engine.interval();
@@ -126,6 +173,31 @@ impl Writer {
             }
             reply_all(&mut replies, &outcome);
         }
+    }
+
+    /// An idle shard also probes after another's commit has failed, because they share the server.
+    fn needs_probe(&mut self) -> bool {
+        let before = std::mem::replace(&mut self.failures, failed_commits(&self.core));
+        let is_idle = !std::mem::take(&mut self.has_committed);
+        let is_doubted = self.shard.is_rejected() || (is_idle && self.failures > before);
+        // A closed shard may have left a round undecided, whose number must not be used again.
+        is_doubted && !self.queue.is_closed()
+    }
+
+    /// A round that writes the sample to a log that is already deleted, for a sweep to remove. An
+    /// empty round would prove too little: it succeeds on a full disk.
+    fn probe(&self) -> Option<Round> {
+        let mut draft = Draft::new(&self.core.logs, self.shard.claim, self.round + 1);
+        draft.add(Command::Create(SCRATCH, String::new())).ok()?;
+        let mut round = draft.finish()?;
+        let change = round.changes.first_mut()?;
+        change.head.is_deleted = true;
+        if let Some(row) = &self.sample {
+            change.head.bounds.start = row.piece.base;
+            change.head.bounds.end = row.piece.last + 1;
+            (change.parts, change.rows) = (vec![row.piece], vec![row.clone()]);
+        }
+        Some(round)
     }
 
     /// Lets commands gather until the next round is due or full.
@@ -184,9 +256,9 @@ impl Writer {
         round: Arc<Round>,
         replies: &mut Vec<Reply>,
     ) -> Result<(), StoreError> {
-        let core = Arc::clone(&self.core);
+        let (core, shard) = (Arc::clone(&self.core), Arc::clone(&self.shard));
         let unknown = Err(StoreError::Uncertain { fenced: false });
-        let mut decided = pin!(decide(&core, &round));
+        let mut decided = pin!(decide(&core, &shard, &round));
         let stall = async {
             core.env.clock.sleep(PATIENCE).await;
             reply_all(replies, &unknown);
@@ -200,9 +272,13 @@ impl Writer {
             () = stall => return unknown,
         };
         self.shard.note(|it| it.is_overdue = false);
-        outcome?;
-        self.round = round.number;
-        for change in &round.changes {
+        if let Err(error) = outcome {
+            let largest = rows(&round).max_by_key(|it| it.piece.bytes);
+            self.sample = largest.cloned().or(self.sample.take());
+            return Err(error);
+        }
+        (self.round, self.has_committed) = (round.number, true);
+        for change in round.changes.iter().filter(|it| it.head.id != SCRATCH) {
             let id = change.head.id;
             let known = core.logs.get(id).filter(|it| it.shard.claim == round.claim);
             let log = known.unwrap_or_else(|| {
@@ -215,6 +291,10 @@ impl Writer {
             if change.head.is_deleted {
                 core.logs.remove(id, round.claim.shard);
             }
+        }
+        if self.sample.is_none() || rows(&round).next().is_some() {
+            self.sample = None;
+            self.shard.note(|it| it.rejection = None);
         }
         self.shard.note(|it| it.sweep = None);
         Ok(())
