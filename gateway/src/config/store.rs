@@ -59,8 +59,8 @@ fn postgres(settings: &Settings, url: &str) -> Result<StoreKind, ConfigError> {
     let url = url.replacen(&format!(":{HIDDEN}@"), "@", 1);
     // They come first, so that the URL's own parameters override them.
     let (base, query) = url.split_once('?').unwrap_or((&url, ""));
-    let defaults = ["sslmode", "sslrootcert"].map(|name| {
-        let value = std::env::var(format!("PG{}", name.to_uppercase()));
+    let defaults = ["sslmode", "sslrootcert", "channel_binding"].map(|name| {
+        let value = std::env::var(format!("PG{}", name.replace('_', "").to_uppercase()));
         let value = value.ok().filter(|it| !it.is_empty());
         value.map_or_else(String::new, |it| {
             format!("{name}={}&", it.replace('%', "%25").replace('&', "%26"))

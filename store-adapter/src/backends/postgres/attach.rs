@@ -1,10 +1,9 @@
-//! Checks the server and the schema at startup, and creates the schema if it is new.
+//! Checks the schema at startup, and creates it if it is new.
 
-use deadpool_postgres::{Object, Transaction};
-use tokio_postgres::IsolationLevel;
+use tokio_postgres::{IsolationLevel, Transaction};
 
 use super::PostgresConfig;
-use super::connection::failed;
+use super::connection::{Session, failed};
 use crate::ids::ShardId;
 use crate::remote::{Logs, check_identity, not_found};
 use crate::store::StoreError;
@@ -12,21 +11,13 @@ use crate::store::StoreError;
 const FORMAT: i32 = 1;
 
 pub(super) async fn attach(
-    client: &mut Object,
+    client: &mut Session,
     config: &PostgresConfig,
     cluster_id: &str,
     must_exist: bool,
 ) -> Result<(), StoreError> {
     let reject = |why: String| Err(StoreError::Offline(why));
     let txn = client.transaction().await.map_err(failed)?;
-    let facts = "SELECT current_setting('fsync')::boolean, pg_is_in_recovery()";
-    let facts = txn.query_one(facts, &[]).await.map_err(failed)?;
-    if !facts.get::<_, bool>(0) {
-        return reject("PostgreSQL runs with fsync=off, so it could lose records".to_owned());
-    }
-    if facts.get(1) {
-        return reject("PostgreSQL is a standby; connect to the primary".to_owned());
-    }
     // Brokers may start at the same time.
     let (schema, lock) = (&config.schema, "SELECT pg_advisory_xact_lock(hashtext($1))");
     txn.batch_execute("SET LOCAL lock_timeout = 0")
@@ -43,17 +34,25 @@ pub(super) async fn attach(
             return reject(format!("PostgreSQL: permission denied for schema {schema}"));
         }
     }
-    if !exists.get::<_, bool>(1) {
-        if must_exist {
-            return Err(not_found(config));
-        }
-        // A schema that an administrator has prepared needs no right to create one.
-        let create = if exists.get(0) {
-            String::new()
-        } else {
-            format!("CREATE SCHEMA \"{schema}\";")
-        };
-        txn.batch_execute(&(create + include_str!("schema.sql")))
+    let is_new = !exists.get::<_, bool>(1);
+    if is_new && must_exist {
+        return Err(not_found(config));
+    }
+    // A schema that an administrator has prepared needs no right to create one.
+    if !exists.get::<_, bool>(0) {
+        let create = format!("CREATE SCHEMA \"{schema}\"");
+        txn.batch_execute(&create).await.map_err(failed)?;
+    }
+    let current = "SELECT coalesce(current_schema(), '')::text";
+    let current: String = txn.query_one(current, &[]).await.map_err(failed)?.get(0);
+    if current != *schema {
+        return reject(format!(
+            "PostgreSQL uses the schema \"{current}\" instead of \"{schema}\"; connect directly, \
+             or through a pooler in session mode"
+        ));
+    }
+    if is_new {
+        txn.batch_execute(include_str!("schema.sql"))
             .await
             .map_err(failed)?;
         let insert = "INSERT INTO format VALUES ($1, $2)";
@@ -84,7 +83,7 @@ async fn check_format(
 
 /// Reads the logs of every shard as of one moment.
 pub(super) async fn inspect(
-    client: &mut Object,
+    client: &mut Session,
     config: &PostgresConfig,
     cluster_id: &str,
 ) -> Result<Vec<(ShardId, Logs)>, StoreError> {
@@ -109,5 +108,6 @@ pub(super) async fn inspect(
         let logs = super::rounds::logs(&txn, shard).await.map_err(failed)?;
         shards.push((ShardId(shard.try_into().unwrap_or(u32::MAX)), logs));
     }
+    txn.commit().await.map_err(failed)?;
     Ok(shards)
 }

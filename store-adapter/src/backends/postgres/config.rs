@@ -1,6 +1,8 @@
 //! The URL of a PostgreSQL store.
 
+use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,17 +10,38 @@ use percent_encoding::percent_decode_str;
 use rustls::ClientConfig;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
-use tokio_postgres::config::SslMode;
+use tokio_postgres::config::{ChannelBinding, SslMode};
 
 use crate::tls::Verifier;
+
+const PARAMETERS: [&str; 11] = [
+    "schema",
+    "sslmode",
+    "sslrootcert",
+    "channel_binding",
+    "password_file",
+    "target_session_attrs",
+    "connect_timeout",
+    "application_name",
+    "pool_size",
+    "interval_ms",
+    "allow_fsync_off",
+];
 
 /// How a PostgreSQL store is reached. `Display` and `Debug` leave out the password.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct PostgresConfig {
-    pub(super) driver: tokio_postgres::Config,
+    /// The name of each host, and how to sign in there.
+    pub(super) hosts: Vec<(String, tokio_postgres::Config)>,
     pub(super) tls: ClientConfig,
     pub(super) schema: String,
+    pub(super) connect_timeout: Duration,
+    /// Whether a read-only database is rejected even for reads.
+    pub(super) needs_writes: bool,
+    pub(super) allows_fsync_off: bool,
+    pub(super) pool_size: usize,
+    pub(super) interval: Duration,
     /// The URL without its password and parameters.
     place: String,
 }
@@ -44,22 +67,72 @@ impl PartialEq for PostgresConfig {
 
 impl Eq for PostgresConfig {}
 
-/// As in libpq, `require` encrypts without checking the certificate, unless roots are given.
-fn tls(mode: &str, roots: Option<&str>) -> Result<(SslMode, ClientConfig), String> {
-    let (ssl, checks_chain) = match mode {
-        "disable" => (SslMode::Disable, false),
-        "allow" | "prefer" => (SslMode::Prefer, false),
-        "require" => (SslMode::Require, roots.is_some()),
-        "verify-ca" | "verify-full" => (SslMode::Require, true),
+/// The query of a URL. The last value of a name counts.
+struct Parameters<'a>(BTreeMap<&'a str, String>);
+
+impl<'a> Parameters<'a> {
+    fn parse(query: &'a str) -> Result<Self, String> {
+        let pairs = query.split('&').filter(|it| !it.is_empty()).map(|pair| {
+            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+            (name, percent_decode_str(value).decode_utf8_lossy().into())
+        });
+        let all: BTreeMap<&str, String> = pairs.collect();
+        if all.keys().any(|name| !PARAMETERS.contains(name)) {
+            return Err(format!("the only parameters are {}", PARAMETERS.join(", ")));
+        }
+        Ok(Self(all))
+    }
+
+    fn get(&self, name: &str) -> Option<&str> {
+        self.0.get(name).map(String::as_str)
+    }
+
+    fn one_of(&self, name: &str, words: &[&str]) -> Result<Option<&str>, String> {
+        match self.get(name) {
+            Some(word) if !words.contains(&word) => {
+                Err(format!("{name} is {}", words.join(" or ")))
+            }
+            word => Ok(word),
+        }
+    }
+
+    fn number(&self, name: &str, range: RangeInclusive<u16>, default: u16) -> Result<u16, String> {
+        let number = self.get(name).map_or(Some(default), |it| it.parse().ok());
+        let wrong = || format!("{name} is from {} to {}", range.start(), range.end());
+        number.filter(|it| range.contains(it)).ok_or_else(wrong)
+    }
+}
+
+/// As in libpq, the weaker modes check the certificate only if a file of roots is given. Anyone can
+/// get a certificate from the system's roots, so those prove nothing without the host's name.
+fn tls(
+    parameters: &Parameters<'_>,
+    read: impl Fn(&str, &str) -> Result<String, String>,
+) -> Result<(SslMode, ClientConfig), String> {
+    let roots = parameters.get("sslrootcert").filter(|it| !it.is_empty());
+    let is_system = roots == Some("system");
+    let default = if is_system { "verify-full" } else { "prefer" };
+    let mode = parameters.get("sslmode").unwrap_or(default);
+    let (ssl, checks_chain) = match (mode, roots) {
+        ("verify-full", _) => (SslMode::Require, true),
+        _ if is_system => return Err("sslrootcert=system has sslmode=verify-full".into()),
+        ("disable", _) => (SslMode::Disable, false),
+        ("allow" | "prefer", _) => (SslMode::Prefer, roots.is_some()),
+        ("verify-ca", None) => {
+            return Err("sslmode is verify-full, or verify-ca with a file in sslrootcert".into());
+        }
+        ("require" | "verify-ca", _) => (SslMode::Require, roots.is_some()),
         _ => return Err("sslmode is disable, prefer, require, verify-ca or verify-full".into()),
     };
+    let file = roots.filter(|_| !is_system);
+    let roots = file.map(|path| read("sslrootcert", path)).transpose()?;
     let parse = |pem: &str| {
         let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
         all.ok()
             .filter(|it| !it.is_empty())
             .ok_or("sslrootcert is a PEM file of certificates")
     };
-    let trusted = roots.map(parse).transpose()?;
+    let trusted = roots.as_deref().map(parse).transpose()?;
     let mut verifier = Verifier::new(trusted.or((!checks_chain).then(Vec::new)));
     (verifier.checks_chain, verifier.checks_name) = (checks_chain, mode == "verify-full");
     let provider = Arc::new(crate::tls::provider());
@@ -82,54 +155,56 @@ impl PostgresConfig {
     ) -> Result<Self, String> {
         let (base, query) = url.split_once('?').unwrap_or((url, ""));
         let malformed = "the parts are postgres://USER@HOST:PORT/DATABASE";
-        let mut driver: tokio_postgres::Config = base.parse().map_err(|_| malformed)?;
-        let user = driver
-            .get_user()
-            .filter(|it| !it.is_empty())
-            .ok_or(malformed)?;
-        let (_, server) = base.rsplit_once('@').ok_or(malformed)?;
-        let place = format!("postgres://{user}@{server}");
-        let (mut schema, mut mode, mut roots) = ("fencepost".to_owned(), "prefer".to_owned(), None);
-        for pair in query.split('&').filter(|it| !it.is_empty()) {
-            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            let value = percent_decode_str(value).decode_utf8_lossy().into_owned();
-            let text = || read(&value).map_err(|why| format!("{name} is a readable file ({why})"));
-            match name {
-                "schema" => schema = value,
-                "sslmode" => mode = value,
-                "sslrootcert" => roots = (value != "system").then(text).transpose()?,
-                "password_file" => drop(driver.password(text()?.trim_end_matches(['\r', '\n']))),
-                _ => {
-                    let known = "schema, sslmode, sslrootcert and password_file";
-                    return Err(format!("the only parameters are {known}"));
-                }
-            }
-        }
+        let (account, server) = base.rsplit_once('@').ok_or(malformed)?;
+        let whole: tokio_postgres::Config = base.parse().map_err(|_| malformed)?;
+        let user = whole.get_user().filter(|it| !it.is_empty());
+        let place = format!("postgres://{}@{server}", user.ok_or(malformed)?);
+        let given = Parameters::parse(query)?;
+        let read = |name: &str, path: &str| {
+            read(path).map_err(|why| format!("{name} is a readable file ({why})"))
+        };
+        let schema = given.get("schema").unwrap_or("fencepost").to_owned();
         let is_plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
         if !(1..=63).contains(&schema.len()) || !schema.chars().all(is_plain) {
             return Err("schema has 1 to 63 lowercase letters, digits or underscores".into());
         }
-        if let Some(password) = password.filter(|_| driver.get_password().is_none()) {
-            driver.password(password);
-        }
-        let (ssl, tls) = tls(&mode, roots.as_deref())?;
-        // The planner must not choose a scan of the whole table while that is still small.
-        let options = format!(
-            "-c search_path=\"{schema}\" -c synchronous_commit=on -c lock_timeout=2000 \
-             -c default_transaction_isolation=read\\ committed -c enable_seqscan=off -c jit=off \
-             -c client_min_messages=error"
-        );
-        driver
-            .ssl_mode(ssl)
-            .options(options)
-            .application_name("fencepost");
-        driver
-            .connect_timeout(Duration::from_secs(5))
-            .keepalives_idle(Duration::from_secs(30));
+        let file = given.get("password_file");
+        let file = file.map(|path| read("password_file", path)).transpose()?;
+        let file = file.as_deref().map(|it| it.trim_end_matches(['\r', '\n']));
+        let password = file.or(password.filter(|_| whole.get_password().is_none()));
+        let (ssl, tls) = tls(&given, read)?;
+        let binding = match given.one_of("channel_binding", &["disable", "prefer", "require"])? {
+            Some("disable") => ChannelBinding::Disable,
+            Some("require") => ChannelBinding::Require,
+            _ => ChannelBinding::Prefer,
+        };
+        let connect_timeout = given.number("connect_timeout", 1..=600, 5)?;
+        let connect_timeout = Duration::from_secs(connect_timeout.into());
+        let (hosts, database) = server.split_once('/').unwrap_or((server, ""));
+        let host = |host: &str| -> Result<_, String> {
+            let url = format!("{account}@{host}/{database}");
+            let mut driver: tokio_postgres::Config = url.parse().map_err(|_| malformed)?;
+            if let Some(password) = password {
+                driver.password(password);
+            }
+            driver
+                .ssl_mode(ssl)
+                .channel_binding(binding)
+                .application_name(given.get("application_name").unwrap_or("fencepost"))
+                .connect_timeout(connect_timeout)
+                .keepalives_idle(Duration::from_secs(30));
+            Ok((host.to_owned(), driver))
+        };
+        let target = given.one_of("target_session_attrs", &["read-write", "primary"])?;
         Ok(Self {
-            driver,
+            hosts: hosts.split(',').map(host).collect::<Result<_, _>>()?,
             tls,
             schema,
+            connect_timeout,
+            needs_writes: target.is_some(),
+            allows_fsync_off: given.one_of("allow_fsync_off", &["true", "false"])? == Some("true"),
+            pool_size: given.number("pool_size", 3..=100, 17)?.into(),
+            interval: Duration::from_millis(given.number("interval_ms", 0..=5000, 0)?.into()),
             place,
         })
     }

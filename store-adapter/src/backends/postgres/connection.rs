@@ -1,21 +1,30 @@
-//! Pooled connections, and what their errors mean.
+//! One connection, and what its errors mean.
 
+use std::collections::BTreeMap;
 use std::error::Error as _;
+use std::future::poll_fn;
+use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use deadpool_postgres::{Manager, Object, Pool, PoolError};
-use tokio_postgres::Error;
+use parking_lot::Mutex;
 use tokio_postgres::error::{DbError, Severity, SqlState};
+use tokio_postgres::{AsyncMessage, Client, Config, Error, SimpleQueryMessage, Statement};
 use tokio_postgres_rustls::MakeRustlsConnect;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::PostgresConfig;
+use crate::runtime::Env;
 use crate::store::StoreError;
 
 /// The message of an error with its causes.
-fn text(error: &Error) -> String {
-    match (error.as_db_error(), error.source()) {
+pub(super) fn text(error: &Error) -> String {
+    match (error.as_db_error(), error.source().map(ToString::to_string)) {
         (Some(error), _) => error.message().to_owned(),
-        (None, Some(cause)) if cause.to_string() == "password missing" => {
+        (None, Some(cause)) if cause == "password missing" => {
             "the server needs a password; set PGPASSWORD or password_file".to_owned()
+        }
+        (None, Some(cause)) if cause.ends_with("UnknownIssuer") => {
+            format!("{error}: {cause}; set sslrootcert to a file with the server's CA")
         }
         (None, Some(cause)) => format!("{error}: {cause}"),
         (None, None) => error.to_string(),
@@ -33,9 +42,13 @@ pub(super) fn failed(error: Error) -> StoreError {
     StoreError::Unavailable(format!("PostgreSQL: {}", text(&error)))
 }
 
-/// The error of a commit. A session that is terminated may have committed first.
+/// The error of a commit. A session that is terminated may have committed first. So may one that
+/// a pooler has lost, which the pooler reports in the class 08, "connection exception".
 pub(super) fn failed_commit(error: Error) -> StoreError {
-    if error.as_db_error().and_then(DbError::parsed_severity) == Some(Severity::Error) {
+    let is_rejection = |it: &DbError| {
+        it.parsed_severity() == Some(Severity::Error) && !it.code().code().starts_with("08")
+    };
+    if error.as_db_error().is_some_and(is_rejection) {
         return failed(error);
     }
     tracing::debug!(
@@ -45,41 +58,96 @@ pub(super) fn failed_commit(error: Error) -> StoreError {
     StoreError::Uncertain { fenced: false }
 }
 
+/// Dropping it closes the connection, even while a statement runs.
 #[derive(Debug)]
-pub(super) struct Connections(Pool);
+pub(super) struct Session {
+    client: Client,
+    statements: Mutex<BTreeMap<String, Statement>>,
+    is_unreplicated: Arc<AtomicBool>,
+    _close: DropGuard,
+}
 
-/// Closes its connection when it is dropped: a statement may still be running on it.
-struct Busy(Option<Object>);
+impl Session {
+    pub(super) async fn connect(
+        env: &Env,
+        driver: &Config,
+        tls: MakeRustlsConnect,
+    ) -> Result<Self, Error> {
+        let (client, mut connection) = driver.connect(tls).await?;
+        let (is_unreplicated, close) = (Arc::<AtomicBool>::default(), CancellationToken::new());
+        let (flag, closed) = (Arc::clone(&is_unreplicated), close.clone());
+        // A notice is handled before the response that follows it is passed on.
+        let drive = async move {
+            while let Some(Ok(message)) = poll_fn(|it| connection.poll_message(it)).await {
+                if let AsyncMessage::Notice(notice) = message {
+                    tracing::debug!(notice = notice.message(), "PostgreSQL sent a warning");
+                    // The warning has no code of its own, and its text is translated.
+                    if notice.file() == Some("syncrep.c") {
+                        flag.store(true, Ordering::SeqCst);
+                    }
+                }
+            }
+        };
+        let task = async move {
+            tokio::select! {
+                biased;
+                () = drive => {}
+                () = closed.cancelled() => {}
+            }
+        };
+        drop(env.runtime.spawn("postgres-connection", Box::pin(task)));
+        Ok(Self {
+            client,
+            statements: Mutex::default(),
+            is_unreplicated,
+            _close: close.drop_guard(),
+        })
+    }
 
-impl Drop for Busy {
-    fn drop(&mut self) {
-        drop(self.0.take().map(Object::take));
+    pub(super) async fn prepare_cached(&self, sql: &str) -> Result<Statement, Error> {
+        let known = self.statements.lock().get(sql).cloned();
+        if let Some(statement) = known {
+            return Ok(statement);
+        }
+        let statement = self.client.prepare(sql).await?;
+        self.statements
+            .lock()
+            .insert(sql.to_owned(), statement.clone());
+        Ok(statement)
+    }
+
+    /// Whether a condition is true. It prepares no statement, so it works through any pooler.
+    pub(super) async fn holds(&self, condition: &str) -> Result<bool, StoreError> {
+        let sql = format!("SELECT {condition}");
+        let messages = self.client.simple_query(&sql).await.map_err(failed)?;
+        let is_true = |message: &SimpleQueryMessage| match message {
+            SimpleQueryMessage::Row(row) => row.get(0) == Some("t"),
+            _ => false,
+        };
+        Ok(messages.iter().any(is_true))
+    }
+
+    /// Whether a wait for the synchronous standby was canceled since the last call. The server
+    /// reports such a commit as a success, with only a warning.
+    pub(super) fn take_unreplicated(&self) -> bool {
+        let is_unreplicated = self.is_unreplicated.swap(false, Ordering::SeqCst);
+        if is_unreplicated {
+            tracing::warn!("a wait for PostgreSQL's synchronous standby was canceled; retrying");
+        }
+        is_unreplicated
     }
 }
 
-impl Connections {
-    /// They are opened when they are needed.
-    pub(super) fn new(config: &PostgresConfig, max: usize) -> Result<Self, StoreError> {
-        let tls = MakeRustlsConnect::new(config.tls.clone());
-        let pool = Pool::builder(Manager::new(config.driver.clone(), tls)).max_size(max);
-        let pool = pool
-            .build()
-            .map_err(|it| StoreError::Offline(it.to_string()))?;
-        Ok(Self(pool))
-    }
+impl Deref for Session {
+    type Target = Client;
 
-    /// The connection returns to the pool only if `work` succeeds.
-    pub(super) async fn with<T>(
-        &self,
-        work: impl AsyncFnOnce(&mut Object) -> Result<T, StoreError>,
-    ) -> Result<T, StoreError> {
-        let client = self.0.get().await.map_err(|error| match error {
-            PoolError::Backend(error) => failed(error),
-            error => StoreError::Unavailable(error.to_string()),
-        })?;
-        let mut busy = Busy(None);
-        let outcome = work(busy.0.insert(client)).await?;
-        drop(busy.0.take());
-        Ok(outcome)
+    fn deref(&self) -> &Client {
+        &self.client
+    }
+}
+
+impl DerefMut for Session {
+    fn deref_mut(&mut self) -> &mut Client {
+        &mut self.client
     }
 }

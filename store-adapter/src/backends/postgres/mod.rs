@@ -4,12 +4,19 @@
 mod attach;
 mod config;
 mod connection;
+mod connector;
+mod pool;
 mod rounds;
 
-use deadpool_postgres::Object;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::TryFutureExt as _;
 
 pub use self::config::PostgresConfig;
-use self::connection::{Connections, failed};
+use self::connection::{Session, failed};
+use self::pool::{Pool, Purpose};
 use crate::ids::ShardId;
 use crate::remote::{Claim, Engine, Logs, Round, Row, Span};
 use crate::store::{Piece, StoreError, StoreFuture};
@@ -22,24 +29,19 @@ const SWEEP_LOGS: i64 = 20;
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Postgres {
-    config: PostgresConfig,
     must_exist: bool,
-    /// Separate pools, so that neither readers nor sweeps delay a commit.
-    writes: Connections,
-    reads: Connections,
-    sweeps: Connections,
+    pool: Arc<Pool>,
 }
 
 impl Postgres {
     /// See [`crate::server::Server::store`].
     pub fn new(config: PostgresConfig, must_exist: bool) -> Result<Self, StoreError> {
-        Ok(Self {
-            writes: Connections::new(&config, 8)?,
-            reads: Connections::new(&config, 8)?,
-            sweeps: Connections::new(&config, 1)?,
-            config,
-            must_exist,
-        })
+        let pool = Arc::new(Pool::new(config));
+        Ok(Self { must_exist, pool })
+    }
+
+    fn config(&self) -> &PostgresConfig {
+        &self.pool.connector.config
     }
 
     /// The rows of a span, with `more` columns after those of their pieces.
@@ -55,14 +57,14 @@ impl Postgres {
         let (shard, (from, to)) = (i64::from(span.shard.0), span.keys.into_inner());
         let (log, within) = (span.log, span.within);
         let bytes = i64::try_from(span.max_bytes).unwrap_or(i64::MAX);
-        let query = async move |client: &mut Object| {
+        let query = async move |client: &mut Session| {
             let statement = client.prepare_cached(&sql).await.map_err(failed)?;
             let rows = client
                 .query(&statement, &[&shard, &log, &from, &to, &bytes, &within])
                 .await;
             rows.map_err(failed)
         };
-        self.reads.with(query).await
+        self.pool.with(Purpose::Read, query).await
     }
 }
 
@@ -76,7 +78,7 @@ fn piece(row: &tokio_postgres::Row) -> Piece {
     }
 }
 
-async fn sweep(client: &Object, shard: i64) -> Result<bool, tokio_postgres::Error> {
+async fn sweep(client: &Session, shard: i64) -> Result<bool, tokio_postgres::Error> {
     let due = "SELECT log, CASE WHEN deleted THEN end_offset ELSE start_offset END, deleted \
                FROM logs WHERE shard = $1 AND (deleted OR swept_offset < start_offset) LIMIT $2";
     let due = client
@@ -109,31 +111,31 @@ async fn sweep(client: &Object, shard: i64) -> Result<bool, tokio_postgres::Erro
 
 impl Engine for Postgres {
     fn attach<'a>(&'a self, cluster_id: &'a str) -> StoreFuture<'a, ()> {
-        let (config, cluster_id) = (self.config.clone(), cluster_id.to_owned());
+        let (config, cluster_id) = (self.config().clone(), cluster_id.to_owned());
         let must_exist = self.must_exist;
-        let work =
-            async move |it: &mut Object| attach::attach(it, &config, &cluster_id, must_exist).await;
-        Box::pin(self.writes.with(work))
+        let work = async move |it: &mut Session| {
+            attach::attach(it, &config, &cluster_id, must_exist).await
+        };
+        self.pool.connector.is_broker.store(true, Ordering::SeqCst);
+        let attached = Box::pin(self.pool.with(Purpose::Write, work));
+        Box::pin(self.pool.start().and_then(|()| attached))
     }
 
     fn inspect<'a>(&'a self, cluster_id: &'a str) -> StoreFuture<'a, Vec<(ShardId, Logs)>> {
-        let (config, cluster_id) = (self.config.clone(), cluster_id.to_owned());
-        let work = async move |it: &mut Object| attach::inspect(it, &config, &cluster_id).await;
-        Box::pin(self.reads.with(work))
+        let (config, cluster_id) = (self.config().clone(), cluster_id.to_owned());
+        let work = async move |it: &mut Session| attach::inspect(it, &config, &cluster_id).await;
+        let inspected = Box::pin(self.pool.with(Purpose::Read, work));
+        Box::pin(self.pool.start().and_then(|()| inspected))
     }
 
     fn claim(&self, claim: Claim) -> StoreFuture<'_, (i64, Logs)> {
-        Box::pin(
-            self.writes
-                .with(async move |it: &mut Object| rounds::claim(it, claim).await),
-        )
+        let work = async move |it: &mut Session| rounds::claim(it, claim).await;
+        Box::pin(self.pool.with(Purpose::Write, work))
     }
 
     fn commit<'a>(&'a self, round: &'a Round) -> StoreFuture<'a, ()> {
-        Box::pin(
-            self.writes
-                .with(async move |it: &mut Object| rounds::commit(it, round).await),
-        )
+        let work = async move |it: &mut Session| rounds::commit(it, round).await;
+        Box::pin(self.pool.with(Purpose::Write, work))
     }
 
     fn locate(&self, span: Span) -> StoreFuture<'_, Vec<Piece>> {
@@ -148,7 +150,16 @@ impl Engine for Postgres {
     }
 
     fn sweep(&self, shard: ShardId) -> StoreFuture<'_, bool> {
-        let work = async move |it: &mut Object| sweep(it, shard.0.into()).await.map_err(failed);
-        Box::pin(self.sweeps.with(work))
+        let work = async move |it: &mut Session| sweep(it, shard.0.into()).await.map_err(failed);
+        Box::pin(self.pool.with(Purpose::Sweep, work))
+    }
+
+    /// This may have been the last shard, whose sweeps made the pool notice idle sessions.
+    fn release(&self, _: Claim) {
+        self.pool.close_idle();
+    }
+
+    fn interval(&self) -> Duration {
+        self.config().interval
     }
 }

@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
-use deadpool_postgres::{Object, Transaction};
-use tokio_postgres::Error;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::ToSql;
+use tokio_postgres::{Error, Transaction};
 use uuid::Uuid;
 
-use super::connection::{failed, failed_commit};
+use super::connection::{Session, failed, failed_commit};
 use super::piece;
 use crate::ids::{LeaderEpoch, LogId};
 use crate::record::batch::BatchHeader;
@@ -34,7 +33,7 @@ fn is_blocked<T>(outcome: &Result<T, Error>) -> bool {
 
 /// Ends the session that holds the shard's row, unless the shard has a higher owner. A broker that
 /// is paused in the middle of a request keeps that lock despite every timeout of the server.
-async fn unblock(client: &Object, claim: Claim) -> Result<(), StoreError> {
+async fn unblock(client: &Session, claim: Claim) -> Result<(), StoreError> {
     let sql = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity, shards \
                WHERE shard = $1 AND (owner_assignment, owner_instance) <= ($2, $3) \
                AND backend_xid = shards.xmax AND pid <> pg_backend_pid()";
@@ -49,16 +48,20 @@ async fn unblock(client: &Object, claim: Claim) -> Result<(), StoreError> {
     Ok(())
 }
 
-pub(super) async fn claim(client: &mut Object, claim: Claim) -> Result<(i64, Logs), StoreError> {
+pub(super) async fn claim(client: &mut Session, claim: Claim) -> Result<(i64, Logs), StoreError> {
     let mut claimed = try_claim(client, claim).await;
     if is_blocked(&claimed) {
         unblock(client, claim).await?;
         claimed = try_claim(client, claim).await;
     }
+    // The claim exposes its predecessor's last round, so the standby must have both.
+    while claimed.is_ok() && client.take_unreplicated() {
+        claimed = try_claim(client, claim).await;
+    }
     claimed.map_err(failed)?.ok_or(StoreError::Fenced)
 }
 
-async fn try_claim(client: &mut Object, claim: Claim) -> Result<Option<(i64, Logs)>, Error> {
+async fn try_claim(client: &mut Session, claim: Claim) -> Result<Option<(i64, Logs)>, Error> {
     let [shard, assignment, instance] = numbers(claim);
     // The row is created on its own: `unblock` could not see one that is not committed.
     let create = "INSERT INTO shards SELECT $1, 0, 0, $2, 0 \
@@ -183,7 +186,15 @@ fn parameters(round: &Round) -> Vec<Parameter<'_>> {
     all
 }
 
-pub(super) async fn commit(client: &Object, round: &Round) -> Result<(), StoreError> {
+pub(super) async fn commit(client: &Session, round: &Round) -> Result<(), StoreError> {
+    apply(client, round).await?;
+    if client.take_unreplicated() {
+        return Err(StoreError::Uncertain { fenced: false });
+    }
+    Ok(())
+}
+
+async fn apply(client: &Session, round: &Round) -> Result<(), StoreError> {
     const END: &str = "SELECT shard FROM fence";
     static PLAIN: LazyLock<String> = LazyLock::new(|| [include_str!("round.sql"), END].concat());
     static CLEARING: LazyLock<String> =

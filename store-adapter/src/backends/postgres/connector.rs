@@ -1,0 +1,192 @@
+//! Opens sessions: finds the primary among the hosts, applies the settings, and checks both.
+
+use std::error::Error as _;
+use std::io;
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio_postgres::Error;
+use tokio_postgres::config::TargetSessionAttrs;
+use tokio_postgres::error::SqlState;
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use super::PostgresConfig;
+use super::connection::{Session, failed, text};
+use crate::runtime::{Env, Told};
+use crate::store::StoreError;
+
+/// Poolers reject or drop these as startup options. The planner must not choose a scan of the whole
+/// table while that is still small.
+const SETTINGS: &str = "SET synchronous_commit = on; SET lock_timeout = 2000; \
+    SET default_transaction_isolation = 'read committed'; SET enable_seqscan = off; \
+    SET jit = off; SET client_min_messages = warning";
+
+/// How long startup waits for a busy server. It is less than the time limit of a call.
+const STARTUP: Duration = Duration::from_secs(15);
+const STARTUP_RETRY: Duration = Duration::from_millis(500);
+
+/// No host has granted a session.
+struct NoSession {
+    error: StoreError,
+    /// One of them is starting, recovering or out of connections.
+    is_busy: bool,
+}
+
+fn shared_session() -> StoreError {
+    let why = "PostgreSQL does not keep this session's settings, as with a pooler in transaction \
+               mode; connect directly, or use session mode";
+    StoreError::Offline(why.to_owned())
+}
+
+/// Whether the driver has passed over a host because it allows no writes.
+fn is_read_only(error: &Error) -> bool {
+    let cause = error.source().and_then(|it| it.downcast_ref::<io::Error>());
+    cause.is_some_and(|it| it.kind() == io::ErrorKind::PermissionDenied)
+}
+
+#[derive(Debug)]
+pub(super) struct Connector {
+    pub(super) config: PostgresConfig,
+    /// The sockets are real, so the clock is too. The first use is on the async workers.
+    pub(super) env: LazyLock<Env>,
+    /// A tool that only reads may also use a standby.
+    pub(super) is_broker: AtomicBool,
+}
+
+impl Connector {
+    pub(super) fn new(config: PostgresConfig) -> Self {
+        Self {
+            config,
+            env: LazyLock::new(Env::real),
+            is_broker: AtomicBool::new(false),
+        }
+    }
+
+    /// The driver's own limit covers only the TCP connection, to each address of a host.
+    async fn in_time<T>(&self, work: impl Future<Output = T>) -> Result<T, String> {
+        let limit = self.config.connect_timeout * 2;
+        tokio::select! {
+            biased;
+            outcome = work => Ok(outcome),
+            () = self.env.clock.sleep(limit) => {
+                Err(format!("failed to connect within {} s", limit.as_secs()))
+            }
+        }
+    }
+
+    pub(super) async fn open(&self) -> Result<Session, StoreError> {
+        let session = self.connect().await.map_err(|it| it.error)?;
+        let configured = self.in_time(self.configure(session)).await;
+        configured.map_err(|late| StoreError::Unavailable(format!("PostgreSQL: {late}")))?
+    }
+
+    /// Also checks that no pooler shares the session with other clients. That comes first, because
+    /// they would inherit its settings.
+    pub(super) async fn open_first(&self) -> Result<Session, StoreError> {
+        let session = self.connect_patiently().await?;
+        let mark = "SET fencepost.session = 'own'";
+        session.batch_execute(mark).await.map_err(failed)?;
+        // Only a server that gives each client its own session runs out of them here.
+        let other = self.connect().await.ok();
+        if let Some(other) = &other {
+            let mark = "SET fencepost.session = 'other'";
+            other.batch_execute(mark).await.map_err(failed)?;
+        }
+        // Twice, because a pooler may alternate between two sessions.
+        for _ in 0..2 {
+            let is_marked = "current_setting('fencepost.session', true) = 'own'";
+            if !session.holds(is_marked).await? {
+                return Err(shared_session());
+            }
+        }
+        drop(other);
+        self.configure(session).await
+    }
+
+    async fn connect_patiently(&self) -> Result<Session, StoreError> {
+        let (clock, mut told) = (&self.env.clock, Told::default());
+        let end = clock.monotonic() + STARTUP;
+        loop {
+            let NoSession { error, is_busy } = match self.connect().await {
+                Ok(session) => return Ok(session),
+                Err(failure) => failure,
+            };
+            if !is_busy || clock.monotonic() >= end {
+                return Err(error);
+            }
+            if told.is_due(clock.monotonic()) {
+                tracing::warn!(%error, "failed to connect to PostgreSQL; retrying");
+            }
+            clock.sleep(STARTUP_RETRY).await;
+        }
+    }
+
+    /// The first host that allows writes. Without one, a read-only database can still be read, but
+    /// a broker does not choose among several: one may be a former primary.
+    async fn connect(&self) -> Result<Session, NoSession> {
+        let (config, mut causes, mut is_busy) = (&self.config, Vec::new(), false);
+        let is_list = config.hosts.len() > 1;
+        let is_strict = config.needs_writes || (is_list && self.is_broker.load(Ordering::SeqCst));
+        let mut attempts: Vec<_> = (config.hosts.iter())
+            .map(|host| (host, TargetSessionAttrs::ReadWrite))
+            .collect();
+        while !attempts.is_empty() {
+            let (host, target) = attempts.remove(0);
+            let (name, mut driver) = host.clone();
+            driver.target_session_attrs(target);
+            let tls = MakeRustlsConnect::new(config.tls.clone());
+            let connecting = Box::pin(Session::connect(&self.env, &driver, tls));
+            let cause = match self.in_time(connecting).await {
+                Ok(Ok(session)) => return Ok(session),
+                Ok(Err(error))
+                    if is_read_only(&error) && !is_strict && target != TargetSessionAttrs::Any =>
+                {
+                    attempts.push((host, TargetSessionAttrs::Any));
+                    continue;
+                }
+                Ok(Err(error)) => {
+                    let busy = [SqlState::CANNOT_CONNECT_NOW, SqlState::TOO_MANY_CONNECTIONS];
+                    is_busy |= error.code().is_some_and(|it| busy.contains(it));
+                    text(&error)
+                }
+                Err(late) => late,
+            };
+            causes.push(if is_list {
+                format!("{name}: {cause}")
+            } else {
+                cause
+            });
+        }
+        let error = StoreError::Unavailable(format!("PostgreSQL: {}", causes.join("; ")));
+        Err(NoSession { error, is_busy })
+    }
+
+    /// Every session is checked, because a failover can put another server behind the same address.
+    async fn configure(&self, session: Session) -> Result<Session, StoreError> {
+        let schema = &self.config.schema;
+        let settings = format!("SET search_path = \"{schema}\"; {SETTINGS}");
+        session.batch_execute(&settings).await.map_err(failed)?;
+        let are_applied = format!(
+            "btrim(current_setting('search_path'), '\"') = '{schema}' \
+             AND current_setting('synchronous_commit') = 'on'"
+        );
+        if !session.holds(&are_applied).await? {
+            return Err(shared_session());
+        }
+        if !self.is_broker.load(Ordering::SeqCst) {
+            return Ok(session);
+        }
+        if !session.holds("NOT pg_is_in_recovery()").await? {
+            let why = "PostgreSQL is a standby; connect to the primary";
+            return Err(StoreError::Unavailable(why.to_owned()));
+        }
+        let syncs = "current_setting('fsync')::boolean";
+        if !self.config.allows_fsync_off && !session.holds(syncs).await? {
+            let why = "PostgreSQL runs with fsync=off, so it could lose records; if its storage \
+                       is durable without fsync, add allow_fsync_off=true to the URL";
+            return Err(StoreError::Offline(why.to_owned()));
+        }
+        Ok(session)
+    }
+}

@@ -1,0 +1,169 @@
+//! The sessions of a broker. It opens them one at a time and in the background, so a caller takes
+//! whichever is free first. If the server grants no more, callers share those that are open.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::{Notify, Semaphore};
+
+use super::PostgresConfig;
+use super::connection::Session;
+use super::connector::Connector;
+use crate::runtime::Told;
+use crate::store::StoreError;
+
+/// A session is closed after this long without use. Sweeps keep one open.
+const IDLE_MAX: Duration = Duration::from_secs(4);
+/// After a failure to open another session, while some are in use.
+const RETRY: Duration = Duration::from_secs(2);
+
+/// Each has its own share of the pool, so that neither reads nor sweeps delay a commit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Write,
+    Read,
+    Sweep,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// Only writes use it, and it is never closed for being idle.
+    kept: Option<Session>,
+    /// With the time of their last use, the most recent last.
+    idle: Vec<(Session, Duration)>,
+    in_use: usize,
+    is_opening: bool,
+    /// When and why the last attempt to open a session failed.
+    failure: Option<(Duration, StoreError)>,
+    shortage: Told,
+}
+
+impl State {
+    fn take(&mut self, purpose: Purpose) -> Option<Session> {
+        let kept = self.kept.take_if(|_| purpose == Purpose::Write);
+        let idle = std::iter::from_fn(|| Some(self.idle.pop()?.0));
+        let session = kept.into_iter().chain(idle).find(|it| !it.is_closed())?;
+        self.in_use += 1;
+        Some(session)
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Pool {
+    pub(super) connector: Connector,
+    /// By [`Purpose`]. They add up to the pool's size.
+    shares: [Semaphore; 3],
+    state: Mutex<State>,
+    changed: Notify,
+}
+
+/// Counts a session as in use.
+struct InUse<'a>(&'a Pool);
+
+impl Drop for InUse<'_> {
+    fn drop(&mut self) {
+        self.0.state.lock().in_use -= 1;
+        self.0.changed.notify_waiters();
+    }
+}
+
+impl Pool {
+    /// Sessions are opened when they are needed.
+    pub(super) fn new(config: PostgresConfig) -> Self {
+        let (size, reads) = (config.pool_size, (config.pool_size - 1) / 2);
+        Self {
+            connector: Connector::new(config),
+            shares: [size - reads - 1, reads, 1].map(Semaphore::new),
+            state: Mutex::default(),
+            changed: Notify::new(),
+        }
+    }
+
+    fn now(&self) -> Duration {
+        self.connector.env.clock.monotonic()
+    }
+
+    /// Opens the first session, with the checks of startup.
+    pub(super) async fn start(&self) -> Result<(), StoreError> {
+        let session = self.connector.open_first().await?;
+        self.state.lock().idle = vec![(session, self.now())];
+        Ok(())
+    }
+
+    pub(super) fn close_idle(&self) {
+        self.state.lock().idle.clear();
+    }
+
+    async fn open(self: Arc<Self>) {
+        let opened = self.connector.open().await;
+        let (mut state, now) = (self.state.lock(), self.now());
+        state.is_opening = false;
+        match opened {
+            Ok(session) => {
+                state.failure = None;
+                state.idle.push((session, now));
+            }
+            Err(error) => {
+                if state.in_use > 0 && state.shortage.is_due(now) {
+                    tracing::warn!(%error, "failed to open another connection to PostgreSQL");
+                }
+                state.failure = Some((now, error));
+            }
+        }
+        drop(state);
+        self.changed.notify_waiters();
+    }
+
+    /// Fails only if no session can be opened, and none is in use that could become free.
+    async fn take(self: &Arc<Self>, purpose: Purpose) -> Result<Session, StoreError> {
+        let (env, began) = (&self.connector.env, self.now());
+        loop {
+            let changed = self.changed.notified();
+            let opens = {
+                let mut state = self.state.lock();
+                if let Some(session) = state.take(purpose) {
+                    return Ok(session);
+                }
+                let is_due = match &state.failure {
+                    Some((at, error)) if state.in_use == 0 && *at > began => {
+                        return Err(error.clone());
+                    }
+                    Some((at, _)) if state.in_use > 0 => self.now() >= *at + RETRY,
+                    _ => true,
+                };
+                is_due && !std::mem::replace(&mut state.is_opening, true)
+            };
+            if opens {
+                let task = Box::pin(Arc::clone(self).open());
+                drop(env.runtime.spawn("postgres-connect", task));
+            }
+            tokio::select! {
+                biased;
+                () = changed => {}
+                () = env.clock.sleep(RETRY) => {}
+            }
+        }
+    }
+
+    /// The session returns to the pool only if `work` succeeds. Otherwise it is closed: a statement
+    /// may still be running on it, or its server may no longer be the primary.
+    pub(super) async fn with<T>(
+        self: &Arc<Self>,
+        purpose: Purpose,
+        work: impl AsyncFnOnce(&mut Session) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        let _share = self.shares[purpose as usize].acquire().await;
+        let (mut session, _in_use) = (self.take(purpose).await?, InUse(self));
+        let outcome = work(&mut session).await?;
+        let (mut state, now) = (self.state.lock(), self.now());
+        state.idle.retain(|(_, used)| now < *used + IDLE_MAX);
+        if purpose == Purpose::Write && state.kept.is_none() {
+            state.kept = Some(session);
+        } else {
+            state.idle.push((session, now));
+        }
+        drop(state);
+        Ok(outcome)
+    }
+}
