@@ -94,22 +94,38 @@ step_browser() {
     echo "${want[*]}" >"$dir/installed"
 }
 
-# Debian's package is only unpacked: installing it would start a service.
+# Unpacks a Debian package into a directory: installing it would start a service. Further packages
+# are unpacked if this version of Debian has them.
+unpack_package() {
+    local dir=$1 package=$2 optional
+    say "downloading $package"
+    mkdir -p "$dir/lists/partial"
+    local apt=(apt-get -q -o "Dir::State::Lists=$dir/lists" -o "Dir::Cache=$dir")
+    (cd "$dir" && "${apt[@]}" update && "${apt[@]}" download "$package") >&2 \
+        || die "failed to download $package"
+    for optional in "${@:3}"; do
+        (cd "$dir" && "${apt[@]}" download "$optional") >/dev/null 2>&1 || true
+    done
+    find "$dir" -maxdepth 1 -name '*.deb' -exec dpkg -x {} "$dir" \; -delete
+}
+
 step_prometheus() {
     local dir=$cache/prometheus
     [[ -x $dir/usr/bin/promtool ]] && return
-    say "downloading Prometheus"
-    mkdir -p "$dir/lists/partial"
-    local apt=(apt-get -q -o "Dir::State::Lists=$dir/lists" -o "Dir::Cache=$dir")
-    (cd "$dir" && "${apt[@]}" update && "${apt[@]}" download prometheus) >&2 \
-        || die "failed to download Prometheus"
-    # Later versions of Debian have a package of its own for this.
-    (cd "$dir" && "${apt[@]}" download promtool) >/dev/null 2>&1 || true
-    find "$dir" -maxdepth 1 -name '*.deb' -exec dpkg -x {} "$dir" \; -delete
+    # Later versions of Debian have a package of its own for promtool.
+    unpack_package "$dir" prometheus promtool
     [[ -x $dir/usr/bin/promtool ]] || die "Debian's packages have no promtool"
 }
 
-# PostgreSQL from Debian, and MinIO from conda-forge. Tests start both on loopback.
+install_pgbouncer() {
+    local dir=$cache/servers/pgbouncer
+    local program=$dir/usr/sbin/pgbouncer
+    [[ -x $program ]] || unpack_package "$dir" pgbouncer
+    "$program" --version >/dev/null 2>&1 || install_packages libevent-2.1-7 libc-ares2
+    "$program" --version >/dev/null || die "failed to run $program"
+}
+
+# PostgreSQL and PgBouncer from Debian, and MinIO from conda-forge. Tests start them on loopback.
 step_servers() {
     local missing=() dir=$cache/servers/minio package=minio-server-2025.01.20.14.49.07-hbcca054_1
     local sha256=64ec235861580506d91aea596e7459afe2587322567246a35b247318606db43b
@@ -118,6 +134,7 @@ step_servers() {
     command -v openssl >/dev/null || missing+=(openssl)
     command -v zstd >/dev/null || missing+=(zstd)
     install_packages "${missing[@]}"
+    install_pgbouncer
     [[ -x $dir/bin/minio ]] || command -v minio >/dev/null && return
     [[ $(uname -m) == x86_64 ]] || die "put minio on the PATH; only x86_64 has a pinned download"
     say "downloading MinIO"

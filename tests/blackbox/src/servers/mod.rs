@@ -1,5 +1,6 @@
 //! Real PostgreSQL and MinIO servers on loopback. `scripts/setup-clients.sh servers` installs them.
 
+pub mod pgbouncer;
 mod postgres;
 pub mod proxy;
 
@@ -74,14 +75,18 @@ fn output(command: &mut Command) -> Result<String> {
 }
 
 impl Server {
-    /// Starts an empty one.
-    pub fn start(product: Product) -> Result<Arc<Self>> {
-        let server = Self {
+    fn new(product: Product) -> Result<Self> {
+        Ok(Self {
             product,
             process: Mutex::default(),
             port: free_port()?,
             dir: tempfile::tempdir()?,
-        };
+        })
+    }
+
+    /// Starts an empty one.
+    pub fn start(product: Product) -> Result<Arc<Self>> {
+        let server = Self::new(product)?;
         match product {
             Product::Postgres => server.init_postgres()?,
             Product::Minio => std::fs::create_dir_all(server.bucket_dir())?,
@@ -138,6 +143,13 @@ impl Server {
         curl.args(["--user", &format!("{USER}:{PASSWORD}")])
             .args(arguments);
         output(curl.arg(format!("http://127.0.0.1:{}/{BUCKET}/{path}", self.port())))
+    }
+
+    /// Makes MinIO reject every object of at least this size. 0 lifts the limit.
+    pub fn set_quota(&self, bytes: u64) -> Result<()> {
+        let quota = format!(r#"{{"size":{bytes},"quotatype":"hard"}}"#);
+        let path = format!("../minio/admin/v3/set-bucket-quota?bucket={BUCKET}");
+        self.curl(&path, &["-X", "PUT", "-d", &quota]).map(drop)
     }
 
     fn minio(&self) -> Command {

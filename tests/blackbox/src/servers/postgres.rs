@@ -3,10 +3,13 @@
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::Arc;
+use std::time::Duration;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 
-use super::{PASSWORD, Server, USER, output};
+use super::{PASSWORD, Product, Server, USER, output};
+use crate::wallclock::poll_until;
 
 /// PostgreSQL does not run as root.
 const NOBODY: u32 = 65_534;
@@ -47,6 +50,30 @@ impl Server {
                 .args(certify.split(' ')),
         )
         .map(drop)
+    }
+
+    /// Starts a standby that streams from this server. `SELECT pg_promote()` makes it a primary.
+    pub fn start_standby(&self) -> Result<Arc<Self>> {
+        let standby = Self::new(Product::Postgres)?;
+        let port = self.port();
+        let copy = format!("-D data -R -N -c fast -h 127.0.0.1 -p {port} -U {USER}");
+        let mut command = standby.unprivileged(program("pg_basebackup"))?;
+        output(command.args(copy.split(' ')).env("PGPASSWORD", PASSWORD))?;
+        standby.restart()?;
+        Ok(Arc::new(standby))
+    }
+
+    /// Changes a setting of the running server. Its sessions follow shortly afterwards.
+    pub fn set(&self, name: &str, value: &str) -> Result<()> {
+        self.sql(&format!("ALTER SYSTEM SET {name} = '{value}'"))?;
+        self.sql("SELECT pg_reload_conf()")?;
+        let applies = || {
+            self.sql(&format!("SHOW {name}"))
+                .is_ok_and(|it| it == value)
+        };
+        let (patience, pace) = (Duration::from_mins(1), Duration::from_millis(20));
+        ensure!(poll_until(patience, pace, applies), "{name} is not {value}");
+        Ok(())
     }
 
     pub(super) fn postgres(&self) -> Result<Command> {

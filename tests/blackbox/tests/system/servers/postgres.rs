@@ -1,9 +1,48 @@
 //! A broker on PostgreSQL.
 
-use blackbox::migration::Log;
-use blackbox::servers::{PASSWORD, Product, USER, credentials};
+mod connections;
+mod failover;
+mod parameters;
+mod readiness;
+
+use std::time::Duration;
+
+use blackbox::gatewayproc::Gateway;
+use blackbox::migration::{Log, spec};
+use blackbox::raw::{RawClient, ops};
+use blackbox::servers::{PASSWORD, Product, Server, USER, credentials};
+use blackbox::wallclock::poll_until;
 
 use super::Setup;
+
+#[track_caller]
+fn eventually(what: &str, condition: impl FnMut() -> bool) {
+    let (patience, pace) = (Duration::from_mins(1), Duration::from_millis(50));
+    assert!(poll_until(patience, pace, condition), "{what}");
+}
+
+#[track_caller]
+fn await_sql(server: &Server, condition: &str) {
+    let sql = format!("SELECT {condition}");
+    eventually(condition, || server.sql(&sql).is_ok_and(|it| it == "t"));
+}
+
+/// A broker with the record `a` in the topic `t`.
+fn with_topic(it: &Setup, url: &str) -> Gateway {
+    let broker = it.start(url, credentials());
+    broker.command("topic create t -p 1", "").unwrap();
+    broker.command("produce t", "a\n").unwrap();
+    broker
+}
+
+/// Sends one Produce request to the topic `t`, and returns its error code.
+#[tokio::main(flavor = "current_thread")]
+async fn produce_once(address: &str, value: &str) -> i16 {
+    let mut client = RawClient::connect(address).await.unwrap();
+    let batch = spec(&format!("k={value}")).build();
+    let response = ops::produce(&mut client, "t", 0, batch).await;
+    response.unwrap().error_code
+}
 
 #[test]
 #[ignore = "stage servers: needs PostgreSQL"]
