@@ -25,6 +25,16 @@ use crate::commands::txn::Txn;
 use crate::commands::user::User;
 use crate::commands::volume::VolumeCommand;
 
+/// The spellings of each flag that names a target, and is accepted before and after a verb.
+const TARGET_FLAGS: [&[&str]; 6] = [
+    &["--bootstrap-server", "-b"],
+    &["--command-config"],
+    &["--admin"],
+    &["--admin-token-file"],
+    &["--data-dir"],
+    &["--store"],
+];
+
 /// Kafka protocol gateway in front of a log store.
 #[derive(Debug, Parser)]
 #[command(name = "fencepost", version, args_conflicts_with_subcommands = true)]
@@ -160,6 +170,13 @@ pub(super) fn environment() -> impl Iterator<Item = (String, String)> {
     std::env::vars_os().map(move |(name, value)| (lossy(name), lossy(value)))
 }
 
+/// The settings that a broker would take from the environment of this process.
+pub(super) fn environment_settings() -> Settings {
+    let mut settings = Settings::default();
+    read_environment(&mut settings, environment());
+    settings
+}
+
 /// The error for a first argument that is meant as a command but is none. It would be taken for the
 /// name of a configuration file.
 pub(super) fn unknown_command() -> Option<String> {
@@ -177,6 +194,25 @@ pub(super) fn unknown_command() -> Option<String> {
         _ => "No configuration file has that name either; see 'fencepost --help'.".to_owned(),
     };
     Some(format!("unknown command '{word}'. {hint}"))
+}
+
+/// The error for a flag that names one target before a verb and another after it. clap rejects
+/// other repetitions, but here it would ignore the first value.
+pub(super) fn two_targets() -> Option<String> {
+    let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
+    let words: Vec<String> = words.take_while(|word| word != "--").collect();
+    TARGET_FLAGS.iter().find_map(|names| {
+        let mut values = words.iter().enumerate().filter_map(|(at, word)| {
+            match names.iter().find_map(|name| word.strip_prefix(name))? {
+                "" => words.get(at + 1).map(String::as_str),
+                rest if word.starts_with("--") => rest.strip_prefix('='),
+                rest => Some(rest.trim_start_matches('=')),
+            }
+        });
+        let first = values.next()?;
+        let is_contradicted = values.any(|value| value != first);
+        is_contradicted.then(|| format!("{} is given twice, with different values", names[0]))
+    })
 }
 
 impl Arguments {

@@ -23,7 +23,7 @@ use output::Failure;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    if let Some(why) = arguments::unknown_command() {
+    if let Some(why) = arguments::unknown_command().or_else(arguments::two_targets) {
         return output::finish(Err(Failure::Usage(why)));
     }
     // Wrong arguments end the process here, with code 2.

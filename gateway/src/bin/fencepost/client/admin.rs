@@ -1,18 +1,21 @@
 //! A client of the admin API.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
 use clap::Args;
-use gateway::config::{Settings, read_environment, read_text};
+use gateway::config::read_text;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
 use hyper::http::request::Builder;
 use hyper::{Method, Request};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::http;
+use super::topics::Cluster;
+use super::{Client, Connect, http};
 use crate::output::Failure;
 
 /// A little longer than the broker lets a request take.
@@ -37,20 +40,34 @@ impl AdminArgs {
             Ok(token) => Ok(token.trim().to_owned()),
             Err(error) => Err(Failure::Usage(format!("{path}: {error}"))),
         };
-        let address = self.admin.clone().unwrap_or_else(own_address);
-        // People paste the address of the console.
-        let address = address.trim_start_matches("http://").trim_end_matches('/');
         Ok(Admin {
-            address: address.to_owned(),
             token: self.admin_token_file.as_deref().map(read).transpose()?,
+            ..Admin::new(&self.admin.clone().unwrap_or_else(own_address))
         })
+    }
+
+    /// The same for a command that also accepts the flags of a Kafka client. If they name a
+    /// cluster, the admin port must belong to it.
+    pub(crate) async fn open_for(&self, connect: &Connect) -> Result<Admin, Failure> {
+        let mut admin = self.open()?;
+        admin.patience = connect.timeout().unwrap_or(admin.patience);
+        if connect.names_cluster() {
+            let named = Cluster::look(&mut Client::new(connect), Some(&[]), false).await?;
+            if let Some(why) = admin.cluster().await?.differs_from(&named) {
+                return Err(Failure::Usage(format!(
+                    "this command uses the admin port {}, which does not belong to the cluster of \
+                     -b or --command-config: {why}. Pass that cluster's admin port with --admin",
+                    admin.address
+                )));
+            }
+        }
+        Ok(admin)
     }
 }
 
 /// The admin port of a broker with this environment.
 pub(crate) fn own_address() -> String {
-    let mut settings = Settings::default();
-    read_environment(&mut settings, crate::arguments::environment());
+    let settings = crate::arguments::environment_settings();
     let bound = settings.get("admin.listen").value;
     let is_https = (settings.get("admin.tls.enable").value).eq_ignore_ascii_case("true");
     let scheme = if is_https { "https://" } else { "" };
@@ -71,10 +88,60 @@ pub(crate) fn encoded(text: &str) -> String {
 #[derive(Debug)]
 pub(crate) struct Admin {
     pub(crate) address: String,
-    pub(crate) token: Option<String>,
+    token: Option<String>,
+    pub(crate) patience: Duration,
+}
+
+/// The response of `/api/v1/cluster`.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Membership {
+    cluster_id: String,
+    pub(crate) members: Vec<Member>,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Member {
+    pub(crate) broker: i32,
+    pub(crate) state: String,
+    pub(crate) shards: Vec<u32>,
+    pub(crate) txn_slots: Vec<u32>,
+    listeners: BTreeMap<String, String>,
+}
+
+impl Membership {
+    /// Why this is not the cluster that a Metadata response describes. Cluster IDs are often copied
+    /// from an example, so the two must also have an advertised address in common.
+    pub(crate) fn differs_from(&self, other: &Cluster) -> Option<String> {
+        if self.cluster_id != other.id {
+            let (own, other) = (&self.cluster_id, &other.id);
+            return Some(format!("its cluster ID is {own}, not {other}"));
+        }
+        let advertised = self.members.iter().flat_map(|it| it.listeners.values());
+        // Metadata has no brackets around an IPv6 address.
+        let mut advertised = advertised.map(|it| it.replace(['[', ']'], ""));
+        let is_same = advertised.any(|own| other.brokers.values().any(|it| *it == own));
+        (!is_same).then(|| "it has the same cluster ID, but other brokers".to_owned())
+    }
 }
 
 impl Admin {
+    /// A client without a token.
+    pub(crate) fn new(address: &str) -> Self {
+        // People paste the address of the console.
+        let address = address.trim_start_matches("http://").trim_end_matches('/');
+        Self {
+            address: address.to_owned(),
+            token: None,
+            patience: PATIENCE,
+        }
+    }
+
+    pub(crate) async fn cluster(&self) -> Result<Membership, Failure> {
+        self.parse(self.get("cluster").await?)
+    }
+
     /// The head of a request for a path under `/api/v1/`.
     pub(crate) fn head(&self, method: Method, path: &str) -> Builder {
         let head = Request::builder()
@@ -97,7 +164,8 @@ impl Admin {
         path: &str,
         body: String,
     ) -> Result<Value, Failure> {
-        let response = http::send(&self.address, self.head(method, path), body, PATIENCE).await?;
+        let response =
+            http::send(&self.address, self.head(method, path), body, self.patience).await?;
         match response.status {
             200..300 => Ok(serde_json::from_str(&response.body).unwrap_or_default()),
             status => Err(self.failure(status, response.body.as_bytes())),

@@ -35,6 +35,8 @@ use crate::output::{Failure, check};
 pub(crate) const CLIENT_ID: &str = "fencepost";
 /// Between two tries of what a broker says will pass.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The default of `--timeout`.
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// COORDINATOR_LOAD_IN_PROGRESS.
 const LOADING: i16 = 14;
 /// COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR.
@@ -95,9 +97,9 @@ pub(crate) struct Connect {
     /// Java or librdkafka properties file with TLS and SASL settings
     #[arg(long, global = true, value_name = "FILE", value_parser = Security::read)]
     command_config: Option<Security>,
-    /// Time to wait for a response, in milliseconds
-    #[arg(long, global = true, value_name = "MS", default_value_t = 10_000)]
-    timeout: u64,
+    /// Time to wait for a response, in milliseconds [default: 10000]
+    #[arg(long, global = true, value_name = "MS")]
+    timeout: Option<u64>,
 }
 
 impl Connect {
@@ -106,8 +108,18 @@ impl Connect {
         Self {
             bootstrap_server: Some(address.to_owned()),
             command_config: security.cloned(),
-            timeout,
+            timeout: Some(timeout),
         }
+    }
+
+    /// Whether `-b` or `--command-config` is given.
+    pub(crate) fn names_cluster(&self) -> bool {
+        self.bootstrap_server.is_some() || self.command_config.is_some()
+    }
+
+    /// `--timeout`, if it is given.
+    pub(crate) fn timeout(&self) -> Option<Duration> {
+        self.timeout.map(Duration::from_millis)
     }
 }
 
@@ -129,20 +141,10 @@ impl Client {
             .bootstrap_server
             .as_ref()
             .or(security.bootstrap.as_ref());
-        let listed = listed.map_or("127.0.0.1:9092", String::as_str);
-        let listed = listed.split([',', ' ', '\t']);
-        let listed = listed.filter(|address| !address.is_empty());
-        // Kafka's clients take the form of `advertised.listeners` too.
-        let bare = |address: &str| {
-            address
-                .split_once("://")
-                .map_or(address, |it| it.1)
-                .to_owned()
-        };
         Self {
-            bootstrap: listed.map(bare).collect(),
+            bootstrap: split_addresses(listed.map_or("127.0.0.1:9092", String::as_str)),
             security,
-            patience: Duration::from_millis(connect.timeout),
+            patience: connect.timeout().unwrap_or(TIMEOUT),
             clock: Env::real().clock,
             connections: BTreeMap::new(),
         }
@@ -157,6 +159,11 @@ impl Client {
             clock: Arc::clone(&self.clock),
             connections: BTreeMap::new(),
         }
+    }
+
+    /// The `bootstrap.servers` of a client config file.
+    pub(crate) fn addresses(security: &Security) -> Vec<String> {
+        split_addresses(security.bootstrap.as_deref().unwrap_or_default())
     }
 
     /// Adds brokers to the bootstrap list, so that the client outlives those it started with.
@@ -226,7 +233,13 @@ impl Client {
         self.patience
     }
 
-    /// The same as a broker is told it, in milliseconds.
+    /// How long a request is retried. One that timed out still gets another attempt, because its
+    /// broker may have been replaced.
+    pub(crate) fn retry_time(&self) -> Duration {
+        self.patience * 3 / 2
+    }
+
+    /// The timeout as a request carries it, in milliseconds.
     pub(crate) fn patience_ms(&self) -> i32 {
         i32::try_from(self.patience.as_millis()).unwrap_or(i32::MAX)
     }
@@ -382,6 +395,13 @@ impl Client {
         let found = self.connections.get_mut(address);
         found.ok_or_else(|| Failure::Unreachable(format!("{address}: not connected")))
     }
+}
+
+/// Kafka's clients take the form of `advertised.listeners` too.
+fn split_addresses(list: &str) -> Vec<String> {
+    let addresses = list.split([',', ' ', '\t']).filter(|it| !it.is_empty());
+    let bare = addresses.map(|address| address.split_once("://").map_or(address, |it| it.1));
+    bare.map(str::to_owned).collect()
 }
 
 async fn within<T>(

@@ -181,12 +181,11 @@ impl Cluster {
     }
 }
 
-/// Leaders' addresses of the partitions of `topics` (of all topics, for `None`).
-pub(crate) async fn leaders(
-    client: &mut Client,
-    topics: Option<&[String]>,
-) -> Result<BTreeMap<Place, String>, Failure> {
-    Ok(Cluster::ask(client, topics).await?.leaders())
+/// The failure for a response that has no result for a partition.
+pub(crate) fn omitted((topic, partition): &Place) -> Failure {
+    Failure::Refused(format!(
+        "the response has no result for {topic}-{partition}"
+    ))
 }
 
 /// A string of the wire.

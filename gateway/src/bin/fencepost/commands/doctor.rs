@@ -12,8 +12,10 @@ use store_adapter::runtime::Env;
 use tokio::net::{TcpStream, lookup_host};
 
 use super::health::{self, State};
+use crate::client::admin::Admin;
 use crate::client::http;
 use crate::client::security::Security;
+use crate::client::topics::Cluster;
 use crate::client::{Client, Connect};
 use crate::output::{Failure, Format, Row, help, or_dash, render};
 
@@ -112,7 +114,12 @@ impl Doctor {
         let mut findings = Findings::default();
         let reached = self.look(&mut findings).await;
         if let Some(admin) = &self.admin {
-            self.look_at_admin(admin, &mut findings).await;
+            let mut admin = Admin::new(admin);
+            admin.patience = self.patience();
+            let responds = self.look_at_admin(&admin.address, &mut findings).await;
+            if let (true, Ok(cluster)) = (responds, &reached) {
+                compare_admin(&admin, cluster, &mut findings).await;
+            }
         }
         let shown = render(&findings.0, self.format)?;
         if let Err(failure) = reached {
@@ -134,7 +141,7 @@ impl Doctor {
     ///
     /// # Errors
     /// If the address does not lead to a broker.
-    async fn look(&self, findings: &mut Findings) -> Result<(), Failure> {
+    async fn look(&self, findings: &mut Findings) -> Result<Cluster, Failure> {
         let address = self.address();
         reach(address, self.patience(), findings).await?;
         let mut client = Client::new(&Connect::to(
@@ -176,7 +183,30 @@ impl Doctor {
         describe(&metadata, findings);
         self.look_at_brokers(&metadata, findings).await;
         look_at_topics(&metadata, findings);
-        Ok(())
+        let cluster = Cluster::look(&mut client, Some(&[]), false).await?;
+        self.look_at_bootstrap_list(&cluster, findings).await;
+        Ok(cluster)
+    }
+
+    /// Clients use any address of `bootstrap.servers`, not only the first.
+    async fn look_at_bootstrap_list(&self, cluster: &Cluster, findings: &mut Findings) {
+        let security = self.command_config.as_ref();
+        let Some(listed) = security.filter(|_| self.address.is_none()) else {
+            return;
+        };
+        for address in Client::addresses(listed).iter().skip(1) {
+            let client = &mut Client::new(&Connect::to(address, security, self.timeout));
+            let (state, found) = match Cluster::look(client, Some(&[]), false).await {
+                Ok(there) if there.id == cluster.id => (State::Ok, format!("{address} responds")),
+                Ok(there) => (
+                    State::Failed,
+                    format!("{address} belongs to another cluster, {}", there.id),
+                ),
+                Err(failure) => (State::Degraded, failure.to_string()),
+            };
+            let advice = (state != State::Ok).then_some("correct bootstrap.servers");
+            findings.put("bootstrap", state, found, advice);
+        }
     }
 
     /// Whether every broker can be reached where clients are told, and is the one that was meant.
@@ -219,7 +249,8 @@ impl Doctor {
         }
     }
 
-    async fn look_at_admin(&self, admin: &str, findings: &mut Findings) {
+    /// Returns whether the admin port responds.
+    async fn look_at_admin(&self, admin: &str, findings: &mut Findings) -> bool {
         match health::ready(admin, self.patience()).await {
             Ok(checks) => {
                 for one in checks {
@@ -230,20 +261,26 @@ impl Doctor {
             Err(failure) => {
                 let advice = "check that the admin.listen address is reachable from this host";
                 findings.put("admin", State::Failed, failure.to_string(), Some(advice));
-                return;
+                return false;
             }
         }
         // The same answer again: only its date is looked at.
         let clock = Env::real().clock;
         let asked_ms = clock.wall_ms();
-        let Ok(answer) = http::get(admin, "/livez", self.patience()).await else {
-            return;
-        };
-        let date = answer.header("date").and_then(|date| {
-            let parsed = jiff::fmt::rfc2822::parse(date).ok()?;
+        let response = http::get(admin, "/livez", self.patience()).await;
+        let date = response.ok().and_then(|response| {
+            let parsed = jiff::fmt::rfc2822::parse(response.header("date")?).ok()?;
             Some(parsed.timestamp().as_millisecond())
         });
-        let Some(date_ms) = date else { return };
+        let Some(date_ms) = date else {
+            findings.put(
+                "clock",
+                State::Degraded,
+                "failed to read the broker's time",
+                None,
+            );
+            return true;
+        };
         let skew_ms = skew(asked_ms, date_ms, clock.wall_ms());
         let found = format!("differs from this host's by about {} s", skew_ms / 1_000);
         if skew_ms.abs() > SKEW_MAX_MS {
@@ -251,6 +288,23 @@ impl Doctor {
             findings.put("clock", State::Degraded, found, Some(advice));
         } else {
             findings.ok("clock", found);
+        }
+        true
+    }
+}
+
+/// Whether the readiness checks are those of the cluster that was examined.
+async fn compare_admin(admin: &Admin, cluster: &Cluster, findings: &mut Findings) {
+    let address = &admin.address;
+    match admin.cluster().await.map(|it| it.differs_from(cluster)) {
+        Ok(None) => findings.ok("admin", format!("{address} belongs to this cluster")),
+        Ok(Some(why)) => {
+            let found = format!("{address} belongs to another cluster: {why}");
+            findings.put("admin", State::Failed, found, Some("correct --admin"));
+        }
+        Err(_) => {
+            let found = format!("failed to read the cluster ID of {address}; it may need a token");
+            findings.put("admin", State::Degraded, found, None);
         }
     }
 }

@@ -69,6 +69,50 @@ async fn a_plan_is_applied_whole_or_not_at_all() {
 }
 
 #[tokio::test]
+async fn a_plan_with_a_missing_or_active_group_changes_nothing() {
+    let target = Target::start(&[]);
+    let mut client = target.with_topic("t", 1).await;
+    write(&mut client, "t", 0, &["v"; 9]).await;
+    for name in ["billing", "busy"] {
+        group::await_coordinator(&mut client, name).await.unwrap();
+        let committed = group::commit(&mut client, name, ("", -1), "t", &[(0, 1)]);
+        committed.await.unwrap();
+    }
+    let joined = group::join(&mut client, "busy", "", "t", 600_000).await;
+    assert_eq!(joined.unwrap().error_code, 0);
+    let reset = "reset-offsets --all-groups --execute --from-file";
+    for (plan, why) in [
+        ("billing,t,0,5\nnew,t,0,5\n", "group new does not exist"),
+        ("billing,t,0,5\nbusy,t,0,5\n", "group busy in state"),
+    ] {
+        let error = with_file(&target, "group", reset, plan).await.failed(1);
+        assert!(error.contains(why), "{error}");
+        let committed = group::committed(&mut client, "billing", "t", 1).await;
+        assert_eq!(committed.unwrap(), [1]);
+    }
+}
+
+#[tokio::test]
+async fn a_reset_that_selects_nothing_fails() {
+    let target = Target::shared();
+    let mut client = target.with_topic("rs-none", 2).await;
+    write(&mut client, "rs-none", 0, &["v"; 9]).await;
+    let typo = ["reset-offsets", "none", "--all-topics", "--to-earliest"];
+    let error = fencepost(&target, "group", &typo).await.failed(1);
+    assert!(error.contains("group none does not exist"), "{error}");
+    let reset = async |scope| {
+        let arguments = format!("reset-offsets none {scope} --execute --from-file");
+        with_file(&target, "group", &arguments, "rs-none,0,5").await
+    };
+    let error = reset("--topic rs-none:1").await.failed(1);
+    assert!(error.contains("matches --topic"), "{error}");
+    // The rows apply even where the group has no offset yet.
+    reset("--all-topics").await.ok();
+    let committed = group::committed(&mut client, "none", "rs-none", 1).await;
+    assert_eq!(committed.unwrap(), [5]);
+}
+
+#[tokio::test]
 async fn a_byte_order_mark_is_stripped() {
     let target = Target::shared();
     drop(target.with_topic("bom", 1).await);

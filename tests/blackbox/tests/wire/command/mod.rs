@@ -3,7 +3,9 @@
 
 mod consume;
 mod input;
+mod outages;
 mod produce;
+mod targets;
 mod topic;
 
 use std::io::Write;

@@ -16,7 +16,7 @@ use crate::client::batches::{self, Look, Seen};
 use crate::client::ends::{EARLIEST, Isolation, LATEST, at};
 use crate::client::topics::{Cluster, Place, text};
 use crate::client::{Client, RETRY_PAUSE, passes};
-use crate::output::{Failure, check};
+use crate::output::{Failure, check, complain};
 
 /// Versions by which topics have names: later ones have ids.
 const BY_NAME: i16 = 12;
@@ -99,16 +99,19 @@ impl Reader {
     /// Reads until everything wanted is printed.
     ///
     /// # Errors
-    /// What does not pass within the client's patience.
+    /// A retriable error that lasts, unless `never_gives_up` is set and the topic still exists.
     pub(super) async fn run(
         &mut self,
         client: &mut Client,
         printer: &Printer,
         out: &mut impl Write,
+        never_gives_up: bool,
     ) -> Result<Ended, Failure> {
-        let mut good = client.monotonic();
+        let (mut good, mut has_warned) = (client.monotonic(), false);
         let topic = [self.topic.clone()];
         let mut cluster = Cluster::ask(client, Some(&topic)).await?;
+        let topic_id = cluster.topic_id(&self.topic);
+        client.remember(cluster.brokers.values());
         loop {
             if self.left == Some(0) || self.partitions.values().all(|p| p.next >= p.stop) {
                 return Ok(Ended::Done);
@@ -128,7 +131,7 @@ impl Reader {
                 flushed => written(flushed)?,
             }
             match step {
-                Step::Read => good = client.monotonic(),
+                Step::Read => (good, has_warned) = (client.monotonic(), false),
                 Step::Ended(ended) => return Ok(ended),
                 Step::OutOfRange(index) => {
                     let place = (self.topic.clone(), index);
@@ -138,13 +141,24 @@ impl Reader {
                     return Err(Failure::Refused(outside(&place, next, start, end)));
                 }
                 Step::Again(failure) => {
-                    if client.monotonic().saturating_sub(good) >= client.patience() {
-                        return Err(failure);
+                    if client.monotonic().saturating_sub(good) >= client.retry_time() {
+                        if !never_gives_up || cluster.partitions.is_empty() {
+                            return Err(failure);
+                        }
+                        if !std::mem::replace(&mut has_warned, true) {
+                            complain(&format!("warning: {failure}; retrying"));
+                        }
                     }
                     client.pause(RETRY_PAUSE).await;
                     // What is wrong with it, the next round says.
                     if let Ok(found) = Cluster::look(client, Some(&topic), false).await {
+                        client.remember(found.brokers.values());
                         cluster = found;
+                    }
+                    let id = cluster.topic_id(&self.topic);
+                    if !id.is_nil() && !topic_id.is_nil() && id != topic_id {
+                        let why = format!("topic {} was deleted and created again", self.topic);
+                        return Err(Failure::Refused(why));
                     }
                 }
             }

@@ -44,7 +44,8 @@ pub(crate) struct Consume {
         allow_hyphen_values = true
     )]
     offsets: Vec<Bound>,
-    /// Exit after reaching the end offsets seen at startup
+    /// Exit after reaching the end offsets seen at startup. Without an end, a count or --timeout,
+    /// the command waits through broker outages
     #[arg(short, long)]
     exit: bool,
     /// Exit after printing N records
@@ -114,7 +115,9 @@ impl Consume {
         let places = self.places(client).await?;
         let ranges = places::ranges(client, &self.topic, &places, span, all).await?;
         let mut reader = Reader::new(&self.topic, &ranges, all, self.txn, self.count);
-        reader.run(client, printer, out).await
+        let is_endless = span.until.is_none() && self.count.is_none();
+        let never_gives_up = is_endless && self.connect.timeout().is_none();
+        reader.run(client, printer, out, never_gives_up).await
     }
 
     /// The partitions that are read.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use crate::client::ends::{EARLIEST, Isolation, LATEST, ask};
-use crate::client::topics::{Cluster, Place};
+use crate::client::topics::{Cluster, Place, omitted};
 use crate::client::{Client, RETRY_PAUSE, passes};
 use crate::output::{Failure, check};
 
@@ -147,7 +147,7 @@ async fn try_ranges(
     let mut ranges = BTreeMap::new();
     for place in places {
         let at = |time| offsets.get(&time)?.get(place).copied().flatten();
-        let bounds = (at(EARLIEST).unwrap_or(0), at(LATEST).unwrap_or(0));
+        let bounds = at(EARLIEST).zip(at(LATEST)).ok_or_else(|| omitted(place))?;
         ranges.insert(place.clone(), range(place, span, bounds, at)?);
     }
     Ok(Ok(ranges))

@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use super::scope::{self, Topics};
 use super::{Chosen, partly, text};
-use crate::client::topics::leaders;
+use crate::client::topics::Cluster;
 use crate::client::{Client, Key};
 use crate::output::{Failure, Format, Row, check, render};
 
@@ -79,6 +79,11 @@ async fn delete(client: &mut Client, group: &str) -> Result<(), Failure> {
             code,
         )
         .await?;
+    if answer.results.is_empty() {
+        return Err(Failure::Refused(format!(
+            "the response omits group {group}"
+        )));
+    }
     check(code(&answer), || format!("group {group}"))
 }
 
@@ -122,7 +127,7 @@ impl DeleteOffsets {
         }
         let wanted = self.topics.wanted()?;
         let topics = scope::topics(&wanted);
-        let present = leaders(client, Some(&topics)).await?;
+        let present = Cluster::ask(client, Some(&topics)).await?.partitions;
         let mut partitions: BTreeMap<String, Vec<i32>> = BTreeMap::new();
         for (topic, partition) in scope::expand(&wanted, &present) {
             partitions.entry(topic).or_default().push(partition);

@@ -16,7 +16,7 @@ use super::{Chosen, partly};
 use crate::client::Client;
 use crate::client::ends::{EARLIEST, LATEST, at};
 use crate::client::groups::{self, Committed};
-use crate::client::topics::{Place, leaders};
+use crate::client::topics::{Cluster, Place, omitted};
 use crate::output::{Failure, Format, Row, check, complain, render};
 
 /// Largest file of a plan, MiB.
@@ -193,10 +193,11 @@ impl Reset {
         groups: &mut Vec<String>,
     ) -> Result<(), Failure> {
         if self.groups.all_groups {
-            for group in plan.groups().filter(|group| !groups.contains(group)) {
-                complain(&format!(
-                    "warning: group {group} does not exist; pass it as an argument to create it"
-                ));
+            if let Some(group) = plan.groups().find(|group| !groups.contains(group)) {
+                return Err(Failure::Refused(format!(
+                    "--from-file: group {group} does not exist, so no offsets were reset; remove \
+                     its rows, or name the groups in place of --all-groups to create it"
+                )));
             }
             groups.retain(|group| !plan.of(group).is_empty());
             if groups.is_empty() {
@@ -213,6 +214,7 @@ impl Reset {
                     "--from-file: no rows for group {group}"
                 )));
             }
+            require_inactive(client, group).await?;
             listed.extend(rows);
         }
         let committed = BTreeMap::new();
@@ -226,13 +228,7 @@ impl Reset {
         group: &str,
         target: &Target,
     ) -> Result<(Vec<Moved>, Option<Failure>), Failure> {
-        let described = groups::describe(client, group).await?;
-        let state = described.group_state.as_str();
-        if !matches!(state, "Empty" | "Dead") {
-            return Err(Failure::Refused(format!(
-                "cannot reset offsets of group {group} in state {state}; stop its consumers first"
-            )));
-        }
+        require_inactive(client, group).await?;
         let committed = groups::committed(client, group, false).await?;
         let listed = match target {
             Target::Listed(plan) => plan.of(group),
@@ -256,6 +252,14 @@ impl Reset {
                 moved.insert(place.clone(), offset);
             }
         }
+        if moved.is_empty() && !self.groups.all_groups {
+            return Err(Failure::Refused(match target {
+                Target::Listed(_) => {
+                    format!("--from-file: no row for group {group} matches --topic")
+                }
+                _ => format!("group {group} does not exist or has no committed offsets"),
+            }));
+        }
         let refused = if self.execute && !moved.is_empty() {
             let moved = moved.iter().map(|(place, offset)| (place, *offset, ""));
             Some(groups::commit(client, group, moved).await?)
@@ -273,16 +277,19 @@ impl Reset {
         committed: &BTreeMap<Place, Committed>,
         listed: &BTreeMap<Place, i64>,
     ) -> Result<BTreeMap<Place, Known>, Failure> {
-        let wanted = if self.all_topics {
-            committed.keys().cloned().collect()
-        } else if self.topics.is_empty() {
-            listed.keys().cloned().collect()
-        } else {
+        let wanted = if !self.topics.is_empty() {
             self.topics.wanted()?
+        } else if listed.is_empty() {
+            committed.keys().cloned().collect()
+        } else {
+            listed.keys().cloned().collect()
         };
         let topics = scope::topics(&wanted);
-        let leaders = leaders(client, Some(&topics)).await?;
-        let places = scope::expand(&wanted, &leaders);
+        let cluster = Cluster::ask(client, Some(&topics)).await?;
+        let (leaders, places) = (
+            cluster.leaders(),
+            scope::expand(&wanted, &cluster.partitions),
+        );
         let earliest = at(client, &leaders, &places, EARLIEST).await?;
         let latest = at(client, &leaders, &places, LATEST).await?;
         let timed = match target {
@@ -293,15 +300,24 @@ impl Reset {
             |map: &BTreeMap<Place, Option<i64>>, place: &Place| map.get(place).copied().flatten();
         let known = places.into_iter().map(|place| {
             let known = Known {
-                earliest: of(&earliest, &place).unwrap_or(0),
-                latest: of(&latest, &place).unwrap_or(0),
+                earliest: of(&earliest, &place).ok_or_else(|| omitted(&place))?,
+                latest: of(&latest, &place).ok_or_else(|| omitted(&place))?,
                 committed: committed.get(&place).map(|committed| committed.offset),
                 timed: of(&timed, &place),
                 listed: listed.get(&place).copied(),
             };
-            (place, known)
+            Ok((place, known))
         });
-        Ok(known.collect())
+        known.collect()
+    }
+}
+
+async fn require_inactive(client: &mut Client, group: &str) -> Result<(), Failure> {
+    match groups::describe(client, group).await?.group_state.as_str() {
+        "Empty" | "Dead" => Ok(()),
+        state => Err(Failure::Refused(format!(
+            "cannot reset offsets of group {group} in state {state}; stop its consumers first"
+        ))),
     }
 }
 

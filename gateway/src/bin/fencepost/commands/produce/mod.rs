@@ -146,6 +146,7 @@ impl Produce {
         };
         let client = &mut Client::new(&self.connect);
         let cluster = self.cluster(client).await?;
+        client.remember(cluster.brokers.values());
         let partitions = self.partitions(&cluster)?;
         let id = self.txn.as_deref().map(|id| (id, self.txn_timeout));
         let session = Session::begin(client, &self.topic, id).await?;

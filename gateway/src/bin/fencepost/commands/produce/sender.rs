@@ -122,7 +122,7 @@ impl Sender {
                 Ok(Some(why)) => why,
                 Err(unacked) => return Err(unacked),
             };
-            if client.monotonic().saturating_sub(good) >= client.patience() {
+            if client.monotonic().saturating_sub(good) >= client.retry_time() {
                 return Err(Unacked {
                     why,
                     record: first_of(&queues),
@@ -141,6 +141,7 @@ impl Sender {
         if let Ok(found) = Cluster::look(client, Some(&topic), false).await
             && !found.partitions.is_empty()
         {
+            client.remember(found.brokers.values());
             self.cluster = found;
         }
     }

@@ -138,12 +138,12 @@ async fn insist<R: Request>(
     build: impl Fn(i16) -> R,
     code: impl Fn(&R::Response) -> i16,
 ) -> Result<R::Response, Failure> {
-    let late = client.monotonic() + client.patience();
+    let late = client.monotonic() + client.retry_time();
     loop {
         let key = Key::Transaction(id);
         let answer = client.call_coordinator_upto(key, max, &build, &code).await;
         match answer {
-            Err(Failure::Unreachable(_)) if client.monotonic() < late => {
+            Err(failure) if failure.is_of_the_connection() && client.monotonic() < late => {
                 client.pause(RETRY_PAUSE).await;
             }
             answer => return answer,

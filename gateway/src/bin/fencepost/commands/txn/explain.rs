@@ -4,7 +4,9 @@ use clap::Args;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::client::Connect;
 use crate::client::admin::{Admin, AdminArgs, encoded};
+use crate::commands::health;
 use crate::output::{Failure, Format, Row, printable, render};
 
 #[derive(Debug, Clone, Args)]
@@ -90,6 +92,29 @@ impl Finding {
     }
 }
 
+/// Why the response of `/api/v1/stuck` may lack findings.
+async fn gap(admin: &Admin, found: &Value) -> Result<Option<String>, Failure> {
+    if let Some(broker) = found["missingBrokers"].get(0) {
+        return Ok(Some(format!("broker {broker} did not respond")));
+    }
+    if !found["missingSlots"][0].is_null() || found["truncated"] != false {
+        return Ok(Some("see /api/v1/stuck".to_owned()));
+    }
+    // The search skips dead brokers, offline partitions and corrupt files without reporting them.
+    for member in admin.cluster().await?.members {
+        if member.state == "dead" && member.shards.len() + member.txn_slots.len() > 0 {
+            let id = member.broker;
+            return Ok(Some(format!("broker {id} is dead, and not yet replaced")));
+        }
+    }
+    let checks = health::ready(&admin.address, admin.patience).await?;
+    let mut reasons = checks
+        .into_iter()
+        .filter_map(|it| Some((it.check, it.reason?)));
+    let hiding = reasons.find(|(check, reason)| check == "files" || reason.contains("are offline"));
+    Ok(hiding.map(|(check, reason)| format!("{check}: {reason}")))
+}
+
 impl Explain {
     /// The filters as a query, and what to say if there is no finding.
     async fn scope(&self, admin: &Admin) -> Result<(String, String), Failure> {
@@ -114,18 +139,16 @@ impl Explain {
         Ok((query, text(&view["summary"]).to_owned()))
     }
 
-    pub(super) async fn run(self, format: Format) -> Result<String, Failure> {
-        let admin = self.admin.open()?;
+    pub(super) async fn run(self, connect: &Connect, format: Format) -> Result<String, Failure> {
+        let admin = self.admin.open_for(connect).await?;
         let (filters, calm) = self.scope(&admin).await?;
         let is_exact = self.transactional_id.is_some() || self.partition.is_some();
         let age = self.min_age_ms.or(is_exact.then_some(0));
         let age = age.map(|it| format!("min_age_ms={it}")).unwrap_or_default();
         let found = admin.get(&format!("stuck?{age}{filters}")).await?;
         let findings: Vec<Finding> = admin.parse(found["findings"].clone())?;
-        let is_whole = ["missingBrokers", "missingSlots"]
-            .iter()
-            .all(|it| found[it][0].is_null())
-            && found["truncated"] == false;
+        let gap = gap(&admin, &found).await?;
+        let is_whole = gap.is_none();
         let output = if matches!(format, Format::Table | Format::Wide) {
             let calm = (findings.is_empty() && is_whole).then_some(calm);
             let lines = findings.iter().flat_map(Finding::lines).chain(calm);
@@ -133,10 +156,12 @@ impl Explain {
         } else {
             render(&findings, format)?
         };
-        let incomplete = "the search is incomplete; see /api/v1/stuck";
-        match (findings.len(), is_whole) {
-            (0, true) => Ok(output),
-            (0, false) => Err(Failure::TimedOut(incomplete.to_owned()).after(output)),
+        match (findings.len(), gap) {
+            (0, None) => Ok(output),
+            (0, Some(gap)) => {
+                let why = format!("the search is incomplete: {gap}");
+                Err(Failure::Inconclusive(why).after(output))
+            }
             (count, _) => {
                 let also = if is_whole { "" } else { " or more" };
                 let why = format!("transactions that block consumers: {count}{also}");

@@ -150,6 +150,8 @@ impl FindHanging {
     }
 
     fn places(&self, cluster: &Cluster) -> Result<Vec<Place>, Failure> {
+        // A broker that is down, or a mistyped ID, must not pass for one without findings.
+        self.broker_id.map(|id| cluster.broker(id)).transpose()?;
         if let (Some(topic), Some(partition)) = (&self.topic, self.partition) {
             let place = (topic.clone(), partition);
             cluster.leader(&place)?;

@@ -11,7 +11,7 @@ use serde_json::Value;
 use store_adapter::runtime::Env;
 
 use crate::client::admin::{AdminArgs, encoded};
-use crate::client::http;
+use crate::client::{Connect, http};
 use crate::output::{Failure, Format, Row, complain, printable, render};
 use crate::signals::Signals;
 
@@ -76,8 +76,9 @@ pub(super) struct History {
 }
 
 impl History {
-    pub(super) async fn run(self) -> Result<Vec<Transition>, Failure> {
-        let (admin, id) = (self.admin.open()?, encoded(&self.transactional_id));
+    pub(super) async fn run(self, connect: &Connect) -> Result<Vec<Transition>, Failure> {
+        let admin = self.admin.open_for(connect).await?;
+        let id = encoded(&self.transactional_id);
         let path = format!("transactions/{id}/history?limit={}", self.limit);
         let history = admin.get(&path).await?;
         let mut rows: Vec<Transition> = admin.parse(history["transitions"].clone())?;
@@ -162,12 +163,12 @@ impl Printer {
 }
 
 impl Watch {
-    pub(super) async fn run(self, format: Format) -> Result<String, Failure> {
+    pub(super) async fn run(self, connect: &Connect, format: Format) -> Result<String, Failure> {
         let mut signals = Signals::new()
             .map_err(|error| Failure::Refused(format!("failed to handle signals: {error}")))?;
         tokio::select! {
             _ = signals.next() => Ok(String::new()),
-            ended = self.follow(format) => ended.map(|()| String::new()),
+            ended = self.follow(connect, format) => ended.map(|()| String::new()),
         }
     }
 
@@ -185,8 +186,11 @@ impl Watch {
     }
 
     /// Once it has been connected, it reconnects and resumes for as long as it runs.
-    async fn follow(&self, format: Format) -> Result<(), Failure> {
-        let admin = self.admin.open()?;
+    async fn follow(&self, connect: &Connect, format: Format) -> Result<(), Failure> {
+        let admin = self.admin.open_for(connect).await?;
+        // The stream has no timeout, so a silent port would pass for an idle broker.
+        admin.cluster().await?;
+        let mut is_down = false;
         let mut printer = Printer {
             format,
             left: self.count.unwrap_or(u64::MAX),
@@ -202,8 +206,17 @@ impl Watch {
             let ended = http::stream(&admin.address, (head, String::new()), u64::MAX, take).await;
             match (ended, printer.last_id.is_some()) {
                 _ if printer.left == 0 => return Ok(()),
-                (Ok((200, _)), true) => complain(&"the stream ended; reconnecting"),
-                (Ok((503, _)) | Err(_), true) => {}
+                (Ok((200, _)), true) => {
+                    is_down = false;
+                    complain(&"the stream ended; reconnecting");
+                }
+                // A proxy in front of a restarting broker responds with 502 or 504.
+                (ended @ (Ok((500.., _)) | Err(_)), true) => {
+                    let why = ended.map_or_else(|it| it, |it| admin.failure(it.0, &printer.rest));
+                    if !std::mem::replace(&mut is_down, true) {
+                        complain(&format!("warning: {why}; retrying"));
+                    }
+                }
                 (Ok((status, _)), _) => return Err(admin.failure(status, &printer.rest)),
                 (Err(failure), false) => return Err(failure),
             }

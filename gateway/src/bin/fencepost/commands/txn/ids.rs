@@ -86,6 +86,11 @@ pub(super) async fn ongoing(
 ) -> Result<Option<ForceTerminate>, Failure> {
     for listed in of_producers(client, &[pid]).await? {
         let state = describe(client, &listed.transactional_id).await?;
+        if !is_missing(&state) {
+            check(state.error_code, || {
+                format!("transactional ID {}", listed.transactional_id)
+            })?;
+        }
         let mut topics = state.topics.iter();
         if state.transaction_state.as_str() == "Ongoing"
             && (state.producer_id.0, state.producer_epoch) == (pid, epoch)

@@ -68,9 +68,9 @@ impl Txn {
             Verb::FindHanging(verb) => hanging::found(&verb.run(client).await?, format),
             Verb::Abort(verb) => render(&verb.run(client).await?, format),
             Verb::ForceTerminate(verb) => render(&verb.run(client).await?, format),
-            Verb::Explain(verb) => verb.run(format).await,
-            Verb::History(verb) => render(&verb.run().await?, format),
-            Verb::Watch(verb) => verb.run(format).await,
+            Verb::Explain(verb) => verb.run(&self.connect, format).await,
+            Verb::History(verb) => render(&verb.run(&self.connect).await?, format),
+            Verb::Watch(verb) => verb.run(&self.connect, format).await,
         }
     }
 }

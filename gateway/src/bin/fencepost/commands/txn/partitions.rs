@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use super::ids::ongoing;
 use super::or_none;
-use crate::client::topics::{Cluster, Place, text};
+use crate::client::topics::{Cluster, Place, omitted, text};
 use crate::client::{Client, RETRY_PAUSE};
 use crate::output::{Failure, Row, check, complain};
 
@@ -113,13 +113,12 @@ pub(super) async fn producers(
         .with_partition_indexes(vec![*partition]);
     let request = DescribeProducersRequest::default().with_topics(vec![asked]);
     let answer = client.call(Some(address), |_| request).await?;
-    let mut rows = Vec::new();
-    for one in answer.topics.iter().flat_map(|topic| &topic.partitions) {
-        check(one.error_code, || {
-            format!("failed to describe the producers of {topic}-{partition}")
-        })?;
-        rows.extend(one.active_producers.iter().map(Writer::of));
-    }
+    let found = answer.topics.first().and_then(|it| it.partitions.first());
+    let found = found.ok_or_else(|| omitted(place))?;
+    check(found.error_code, || {
+        format!("failed to describe the producers of {topic}-{partition}")
+    })?;
+    let mut rows: Vec<_> = found.active_producers.iter().map(Writer::of).collect();
     rows.sort_by_key(|producer| producer.producer_id);
     Ok(rows)
 }
@@ -234,9 +233,9 @@ impl Abort {
         let request = WriteTxnMarkersRequest::default().with_markers(vec![marker]);
         let answer = client.call(Some(leader), |_| request).await?;
         let topics = answer.markers.iter().flat_map(|marker| &marker.topics);
-        let mut codes = topics.flat_map(|topic| &topic.partitions);
-        let failed = codes.find(|partition| partition.error_code != 0);
-        Ok((aborted, failed.map_or(0, |partition| partition.error_code)))
+        let result = topics.flat_map(|topic| &topic.partitions).next();
+        let result = result.ok_or_else(|| omitted(&(self.topic.clone(), self.partition)))?;
+        Ok((aborted, result.error_code))
     }
 
     /// The transaction that the arguments name.

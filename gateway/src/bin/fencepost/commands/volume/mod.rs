@@ -9,6 +9,7 @@ use clap::{Args, Subcommand};
 use store_adapter::volume::PosixVolume;
 
 use super::health::{Checked, State};
+use crate::arguments::environment_settings;
 use crate::output::{Failure, Format, help, render};
 
 /// Arguments of `fencepost volume`.
@@ -27,9 +28,9 @@ enum Verb {
 
 #[derive(Debug, Clone, Args)]
 struct Check {
-    /// An existing directory on the file system
-    #[arg(long, value_name = "DIR", default_value = "data")]
-    data_dir: PathBuf,
+    /// An existing directory on the file system [default: log.dirs from the environment, or data]
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
     /// The same directory through a second mount. Tests that changes are visible there at once
     #[arg(long, value_name = "DIR")]
     other_mount: Option<PathBuf>,
@@ -47,21 +48,17 @@ impl VolumeCommand {
         }
         let failed =
             |error: store_adapter::volume::VolumeError| Failure::Refused(error.to_string());
-        let dirs = [
-            &check.data_dir,
-            check.other_mount.as_ref().unwrap_or(&check.data_dir),
-        ];
+        let own_data_dir = || environment_settings().get("log.dirs").value.into();
+        let data_dir = check.data_dir.unwrap_or_else(own_data_dir);
+        let dirs = [&data_dir, check.other_mount.as_ref().unwrap_or(&data_dir)];
         let [own, other] = dirs.map(PosixVolume::existing);
         let mut checks =
             probes::run(&own.map_err(failed)?, &other.map_err(failed)?).map_err(failed)?;
-        let mounted = [Some(&check.data_dir), check.other_mount.as_ref()];
+        let mounted = [Some(&data_dir), check.other_mount.as_ref()];
         checks.extend(mounted.into_iter().flatten().map(|dir| mount::check(dir)));
         let shown = render(&checks, check.format)?;
         if checks.iter().any(|check| check.state == State::Failed) {
-            let why = format!(
-                "{} is not safe as a shared volume",
-                check.data_dir.display()
-            );
+            let why = format!("{} is not safe as a shared volume", data_dir.display());
             return Err(Failure::Refused(why).after(shown));
         }
         Ok(shown)

@@ -155,10 +155,7 @@ impl<'a> Run<'a> {
     }
 
     fn admin(&self) -> Admin {
-        Admin {
-            address: self.addresses.admin.clone(),
-            token: None,
-        }
+        Admin::new(&self.addresses.admin)
     }
 
     fn start_application(&mut self) -> Result<(), Failure> {
