@@ -106,6 +106,7 @@ impl Injector {
             kind = rule.fault.rule.kind,
             api = subject.api(),
             client_id = subject.client_id,
+            client_software = subject.software(),
             transactional_id = subject.transactional_id,
             group = subject.group,
             matched = rule.matched,

@@ -1,6 +1,7 @@
 //! What a request is about, for matching it against fault rules.
 
 use kafka_protocol::messages::{ApiKey, TopicName};
+use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
 use crate::broker::Broker;
@@ -40,6 +41,7 @@ pub(super) struct Subject<'a> {
     request: &'a ApiRequest,
     pub(super) key: i16,
     pub(super) client_id: Option<&'a str>,
+    software: Option<&'a (StrBytes, StrBytes)>,
     pub(super) transactional_id: Option<&'a str>,
     pub(super) group: Option<&'a str>,
 }
@@ -77,6 +79,7 @@ impl<'a> Subject<'a> {
             request,
             key: request.key(),
             client_id: decoded.context.client_id.as_deref(),
+            software: decoded.context.connection.software.get(),
             transactional_id: transactional_id.map(|id| id.as_str()),
             group: group.map(|id| id.as_str()),
         }
@@ -84,6 +87,12 @@ impl<'a> Subject<'a> {
 
     pub(super) fn api(&self) -> String {
         ApiKey::try_from(self.key).map_or_else(|()| String::new(), |api| format!("{api:?}"))
+    }
+
+    /// The name and version of the client's software, if it has sent them.
+    pub(super) fn software(&self) -> Option<String> {
+        let (name, version) = self.software?;
+        Some(format!("{name} {version}"))
     }
 
     pub(super) fn coordinated(&self) -> Option<Coordinated> {

@@ -1,13 +1,38 @@
+use std::collections::BTreeSet;
+use std::path::Path;
+
 use blackbox::migration::{expect, expect_text};
 use blackbox::process::{cache_dir, repository};
+use tempfile::NamedTempFile;
 
 fn drill(flags: &str, mistake: &str) -> String {
+    drill_script(&repository().join("examples/uppercase.py"), flags, mistake)
+}
+
+/// A copy of the example in which `from` is replaced with `to`.
+fn changed_example(from: &str, to: &str) -> NamedTempFile {
+    let example = std::fs::read_to_string(repository().join("examples/uppercase.py")).unwrap();
+    assert!(example.contains(from), "{from}");
+    file(example.replace(from, to))
+}
+
+fn file(content: impl AsRef<[u8]>) -> NamedTempFile {
+    let file = NamedTempFile::new().unwrap();
+    std::fs::write(&file, content).unwrap();
+    file
+}
+
+fn drill_script(script: &Path, flags: &str, mistake: &str) -> String {
     let python = cache_dir().join("clients/venv/bin/python");
-    let example = repository().join("examples/uppercase.py");
+    let quiet = if flags.contains("--quiet-time") {
+        ""
+    } else {
+        "--quiet-time 300ms"
+    };
     format!(
-        "drill --quiet-time 300ms {flags} -- {} {} {mistake}",
+        "drill {quiet} {flags} -- {} {} {mistake}",
         python.display(),
-        example.display()
+        script.display()
     )
 }
 
@@ -15,20 +40,110 @@ fn drill(flags: &str, mistake: &str) -> String {
 fn fails(code: i32, arguments: &str, parts: &[&str]) -> String {
     let text = expect(code, arguments);
     assert!(parts.iter().all(|part| text.contains(part)), "{text}");
-    let (_, kept) = text.split_once("Logs are in ").unwrap();
-    let kept = kept.split_whitespace().next().unwrap();
-    std::fs::remove_dir_all(kept.trim_end_matches('.')).unwrap();
+    let kept = text.split("Logs are in ").skip(1);
+    let kept: BTreeSet<_> = kept.filter_map(|it| it.split_whitespace().next()).collect();
+    assert!(!kept.is_empty(), "{text}");
+    for dir in kept {
+        std::fs::remove_dir_all(dir.trim_end_matches('.')).unwrap();
+    }
     text
 }
 
 #[test]
 #[ignore = "stage exactly-once: needs librdkafka"]
+fn the_example_passes_the_presets_for_one_instance() {
+    let presets = "lost-produce-response lost-commit-response coordinator-move fence timeout \
+                   broker-kill kill-at-commit kill-at-offset-commit aborted-input";
+    let flags = format!("--preset {}", presets.replace(' ', " --preset "));
+    let parts = ["the same 1000 records", "Result: passed (passed: 10)"];
+    expect_text(0, &drill(&flags, ""), &parts);
+}
+
+#[test]
+#[ignore = "stage clients: needs librdkafka"]
 fn the_example_passes_every_preset() {
-    expect_text(
-        0,
-        &drill("", ""),
-        &["the same 1000 records", "Result: passed (passed: 9)"],
+    expect_text(0, &drill("", ""), &["Result: passed (passed: 12)"]);
+}
+
+#[test]
+#[ignore = "stage clients: needs librdkafka"]
+fn a_consumer_that_reads_aborted_records_fails_in_every_mode() {
+    for (flags, found) in [
+        ("--at-least-once", "duplicated, such as"),
+        (
+            "--compare last-per-key --quiet-time 2s",
+            "unexpected, such as",
+        ),
+    ] {
+        let arguments = drill(
+            &format!("--preset aborted-input {flags}"),
+            "read-uncommitted",
+        );
+        fails(1, &arguments, &[found, "isolation.level=read_committed"]);
+    }
+}
+
+#[test]
+#[ignore = "stage clients: needs librdkafka"]
+fn a_zombie_that_commits_without_its_generation_is_caught() {
+    let arguments = drill("--preset zombie", "no-generation");
+    fails(1, &arguments, &["duplicated, such as"]);
+}
+
+#[test]
+#[ignore = "stage clients: needs librdkafka"]
+fn records_that_are_kept_across_a_rebalance_are_caught() {
+    let input = file("a\nb");
+    let flags = format!(
+        "--preset rebalance --input input={}",
+        input.path().display()
     );
+    let arguments = drill(&flags, "keep-revoked-records");
+    fails(1, &arguments, &["duplicated, such as"]);
+}
+
+#[test]
+#[ignore = "stage clients: needs librdkafka"]
+fn instances_that_share_their_ids_replace_each_other() {
+    let script = changed_example("DRILL_INSTANCE", "UNSET_VARIABLE");
+    let arguments = drill_script(script.path(), "--preset rebalance --preset zombie", "");
+    expect_text(0, &arguments, &["Result: passed (passed: 3)"]);
+}
+
+#[test]
+#[ignore = "stage clients: needs librdkafka"]
+fn a_drill_whose_presets_are_all_skipped_is_inconclusive() {
+    let alone = "assert sys.argv.pop() == '0', 'the port is in use'\nMISTAKES = (";
+    let script = changed_example("MISTAKES = (", alone);
+    let flags = "--preset rebalance --preset zombie";
+    let parts = [
+        "the port is in use",
+        "(inconclusive: 1, skipped: 2, passed: 1)",
+    ];
+    expect_text(4, &drill_script(script.path(), flags, "{instance}"), &parts);
+}
+
+#[test]
+#[ignore = "stage clients: needs librdkafka"]
+fn the_hang_of_librdkafka_is_reported_with_its_remedy() {
+    // The library's own hang is a race, so this application always hangs at a lost connection.
+    let hang = r#""error_cb": lambda _: time.sleep(600)"#;
+    let script = changed_example(r#""metadata.recovery.strategy": "none""#, hang);
+    let flags = "--preset broker-kill --stuck-after 10s";
+    let parts = ["librdkafka 2.16", "metadata.recovery.strategy=none"];
+    fails(1, &drill_script(script.path(), flags, ""), &parts);
+}
+
+#[test]
+fn an_input_file_that_would_be_misread_is_rejected() {
+    for (content, flags, why) in [
+        (&b"a;1\nb;2\n"[..], "-K |", "contains the key delimiter '|'"),
+        (b"a\0|\x001\0\n\0", "", "save it as UTF-8"),
+    ] {
+        let input = file(content);
+        let arguments = format!("drill {flags} --input t={} -- true", input.path().display());
+        expect_text(2, &arguments, &[why]);
+    }
 }
 
 #[test]

@@ -3,28 +3,36 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use bytes::Bytes;
 use gateway::config::read_text;
+use kafka_protocol::messages::produce_request::PartitionProduceData;
 use store_adapter::ids::{ProducerEpoch, ProducerId, Sequence};
 use store_adapter::runtime::Env;
 use twox_hash::XxHash64;
 
 use super::Drill;
+use crate::client::remote::{Remote, all};
 use crate::client::topics::Place;
 use crate::commands::produce::batch::{Pending, Producer, partition_of};
+use crate::commands::produce::sender::Sender;
+use crate::commands::produce::session::Session;
 use crate::output::Failure;
 
 pub(super) const SLICES: usize = 5;
 const FILE_MIB_MAX: u64 = 16;
 const DEFAULT_RECORDS: u64 = 1_000;
+/// The transactional ID and timeout of the producer of aborted input.
+const ABORTER: (&str, i32) = ("fencepost-drill", 60_000);
 
 /// A key and a value.
 type Record = (Option<String>, String);
 
+/// One batch for each partition that the slice has records for.
+pub(super) type Slice = BTreeMap<Place, Pending>;
+
 pub(super) struct Input {
     pub(super) topics: BTreeSet<String>,
-    /// Each slice has one batch for each partition that it has records for.
-    pub(super) slices: [BTreeMap<Place, Bytes>; SLICES],
+    /// At least one, and none is empty.
+    pub(super) slices: Vec<Slice>,
 }
 
 pub(super) fn topic_and_file(text: &str) -> Result<(String, PathBuf), &'static str> {
@@ -42,6 +50,27 @@ fn generated(seed: u64) -> Vec<Record> {
     (0..DEFAULT_RECORDS).map(record).collect()
 }
 
+fn parse(text: &str, delimiter: Option<&str>) -> Result<Vec<Record>, &'static str> {
+    if text.contains('\0') {
+        return Err("the file contains NUL bytes; save it as UTF-8 text");
+    }
+    // Files that were joined keep their byte order marks.
+    let lines = text.split(['\n', '\r']);
+    let lines = lines.map(|line| line.trim_start_matches('\u{feff}'));
+    let record = |line: &str| match delimiter.and_then(|it| line.split_once(it)) {
+        Some((key, value)) => (Some(key.to_owned()), value.to_owned()),
+        None => (None, line.to_owned()),
+    };
+    let records: Vec<_> = lines
+        .filter(|it| !it.trim().is_empty())
+        .map(record)
+        .collect();
+    if records.is_empty() {
+        return Err("the file has no records");
+    }
+    Ok(records)
+}
+
 impl Input {
     pub(super) fn read(drill: &Drill) -> Result<Self, Failure> {
         let mut all: BTreeMap<String, Vec<Record>> = BTreeMap::new();
@@ -53,19 +82,14 @@ impl Input {
             let failed =
                 |why: &dyn std::fmt::Display| Failure::Usage(format!("{}: {why}", path.display()));
             let text = read_text(path, FILE_MIB_MAX).map_err(|error| failed(&error))?;
-            let lines = text
-                .split(['\n', '\r'])
-                .filter(|line| !line.trim().is_empty());
-            let records = all.entry(topic.clone()).or_default();
-            records.extend(lines.map(|line| {
-                match delimiter.as_ref().and_then(|it| line.split_once(it)) {
-                    Some((key, value)) => (Some(key.to_owned()), value.to_owned()),
-                    None => (None, line.to_owned()),
-                }
-            }));
-            if records.is_empty() {
-                return Err(failed(&"the file has no records"));
-            }
+            let records = parse(&text, delimiter.as_deref()).map_err(|why| failed(&why))?;
+            all.entry(topic.clone()).or_default().extend(records);
+        }
+        let has_keys = all.values().flatten().any(|(key, _)| key.is_some());
+        if let Some(delimiter) = drill.key_delimiter.as_ref().filter(|_| !has_keys) {
+            let why =
+                format!("no line of an --input file contains the key delimiter '{delimiter}'");
+            return Err(Failure::Usage(why));
         }
         if all.is_empty() {
             all.insert("input".to_owned(), generated(drill.seed));
@@ -78,12 +102,9 @@ impl Input {
 }
 
 /// Every run gets the same batches, and so the same timestamps.
-fn slices(
-    all: &BTreeMap<String, Vec<Record>>,
-    partitions: u32,
-) -> [BTreeMap<Place, Bytes>; SLICES] {
+fn slices(all: &BTreeMap<String, Vec<Record>>, partitions: u32) -> Vec<Slice> {
     let now_ms = Env::real().clock.wall_ms();
-    let mut slices: [BTreeMap<Place, Pending>; SLICES] = Default::default();
+    let mut slices: [Slice; SLICES] = Default::default();
     for (topic, records) in all {
         for ((at, (key, value)), turn) in records.iter().enumerate().zip((0..partitions).cycle()) {
             let key = key.as_ref().map(String::as_bytes);
@@ -96,12 +117,36 @@ fn slices(
                 .push(0, now_ms, (key, Some(value.as_bytes())), &[]);
         }
     }
+    slices.into_iter().filter(|it| !it.is_empty()).collect()
+}
+
+pub(super) async fn write(remote: &mut Remote, slice: &Slice) -> Result<(), Failure> {
     let producer = Producer {
         id: ProducerId(-1),
         epoch: ProducerEpoch(-1),
         is_transactional: false,
     };
-    let encode =
-        |(place, it): (Place, Pending)| (place, it.batch(producer, Sequence(-1)).bytes().clone());
-    slices.map(|slice| slice.into_iter().map(encode).collect())
+    let data = slice.iter().map(|(place, records)| {
+        let batch = records.batch(producer, Sequence(-1)).bytes().clone();
+        let data = PartitionProduceData::default().with_records(Some(batch));
+        (place.clone(), data)
+    });
+    all(remote.produce(-1, &data.collect()).await).map(drop)
+}
+
+/// Writes the records in transactions that are aborted, one for each topic.
+pub(super) async fn write_aborted(remote: &mut Remote, slice: &Slice) -> Result<(), Failure> {
+    let mut topics: BTreeMap<&str, BTreeMap<i32, Pending>> = BTreeMap::new();
+    for ((topic, partition), records) in slice {
+        let batches = topics.entry(topic).or_default();
+        batches.insert(*partition, records.clone());
+    }
+    let client = &mut remote.client;
+    for (topic, batches) in topics {
+        let session = Session::begin(client, topic, Some(ABORTER)).await?;
+        let mut sender = Sender::new(topic, session, (*remote.cluster).clone());
+        sender.send(client, batches).await.map_err(|it| it.why)?;
+        sender.end(client, false).await?;
+    }
+    Ok(())
 }

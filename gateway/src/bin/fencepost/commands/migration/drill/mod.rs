@@ -2,6 +2,8 @@
 //! its output with that of runs without faults.
 
 mod input;
+mod instances;
+mod known_bugs;
 mod output;
 mod preset;
 mod processes;
@@ -62,8 +64,8 @@ pub(crate) struct Drill {
     stuck_after: Duration,
     #[command(flatten)]
     reporting: Reporting,
-    /// The application. It gets KAFKA_BOOTSTRAP_SERVERS; {bootstrap} and {dir} in its arguments are
-    /// replaced by the broker's address and an empty directory
+    /// The application. It gets KAFKA_BOOTSTRAP_SERVERS and DRILL_INSTANCE (0 or 1), which also
+    /// replace {bootstrap} and {instance} in its arguments. {dir} is an empty directory
     #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<String>,
 }
@@ -102,34 +104,43 @@ impl Drill {
             format!("two runs gave the same {records}"),
         );
         let all = Preset::value_variants().iter().copied();
+        let mut is_all_skipped = true;
         for preset in all.filter(|it| self.preset.is_empty() || self.preset.contains(it)) {
-            complain(&format!("running {}", preset.name()));
-            let ended = Run::play(self, &input, Some(preset)).await?;
-            let problem = match &ended.output {
-                Ok(output) => output.compare(&expected, self.at_least_once),
-                Err(stuck) => Some(format!("stuck: {stuck}")),
-            };
-            let (level, detail) = match problem {
-                Some(why) => (
-                    Level::Fail,
-                    format!(
-                        "{why}. {} Repeat with: {}",
-                        ended.keep(),
-                        self.repeat(preset)
-                    ),
-                ),
-                None if ended.has_fired => (
-                    Level::Pass,
-                    format!("the output is right after {}", preset.effect()),
-                ),
-                None => (
-                    Level::Note,
-                    "the application sent no request that it applies to".to_owned(),
-                ),
-            };
+            let (level, detail) = self.one(&input, preset, &expected).await?;
+            is_all_skipped &= level == Level::Note;
             report.add(level, preset.name(), "output", detail);
         }
+        if is_all_skipped {
+            let why = "every preset was skipped, so no fault was tested";
+            report.add(Level::Unknown, "presets", "output", why);
+        }
         Ok(report)
+    }
+
+    async fn one(
+        &self,
+        input: &Input,
+        preset: Preset,
+        expected: &Output,
+    ) -> Result<(Level, String), Failure> {
+        complain(&format!("running {}", preset.name()));
+        let ended = Run::play(self, input, Some(preset)).await?;
+        let problem = match &ended.output {
+            // Nothing fails in this run, so a duplicate is an aborted record, not a retry.
+            Ok(output) if preset == Preset::AbortedInput => {
+                let advice = "Check that the consumer has isolation.level=read_committed";
+                let difference = output.compare(expected, false);
+                difference.map(|it| format!("{it}. {advice}"))
+            }
+            Ok(output) => output.compare(expected, self.at_least_once),
+            Err(stuck) => Some(format!("stuck: {stuck}")),
+        };
+        let (level, why) = problem.map_or_else(|| ended.verdict.clone(), |why| (Level::Fail, why));
+        if matches!(level, Level::Pass | Level::Note) {
+            return Ok((level, why));
+        }
+        let (logs, repeat) = (ended.keep(), self.repeat(preset));
+        Ok((level, format!("{why}. {logs} Repeat with: {repeat}")))
     }
 
     /// The output that two runs without faults agree on, or why there is none.

@@ -4,6 +4,7 @@ use clap::ValueEnum;
 use serde_json::{Value, json};
 
 use crate::client::CLIENT_ID;
+use crate::commands::migration::report::Level;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum Preset {
@@ -15,13 +16,17 @@ pub(super) enum Preset {
     BrokerKill,
     KillAtCommit,
     KillAtOffsetCommit,
+    AbortedInput,
+    Rebalance,
+    Zombie,
 }
 
-/// Who is killed when a fault has fired.
+/// The process that is killed or paused when a fault has fired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Victim {
     Broker,
     Application,
+    Zombie,
 }
 
 impl Preset {
@@ -31,8 +36,9 @@ impl Preset {
             .unwrap_or_default()
     }
 
-    pub(super) fn effect(self) -> &'static str {
-        match self {
+    /// The verdict on the right output, if the preset has taken effect.
+    pub(super) fn passed(self) -> (Level, String) {
+        let effect = match self {
             Self::LostProduceResponse => "a Produce response was lost",
             Self::LostCommitResponse => "the response to a commit was lost",
             Self::CoordinatorMove => "a coordinator moved during a commit",
@@ -41,21 +47,36 @@ impl Preset {
             Self::BrokerKill => "the broker was killed before a Produce response",
             Self::KillAtCommit => "the application was killed while it committed a transaction",
             Self::KillAtOffsetCommit => "the application was killed while it committed offsets",
-        }
+            Self::AbortedInput => "aborted transactions were added to the input",
+            Self::Rebalance => "a second instance joined the group",
+            Self::Zombie => "an instance was paused, replaced and resumed",
+        };
+        (Level::Pass, format!("the output is right after {effect}"))
+    }
+
+    /// Whether the application loses a connection.
+    pub(super) fn disconnects(self) -> bool {
+        matches!(
+            self,
+            Self::LostProduceResponse | Self::LostCommitResponse | Self::BrokerKill
+        )
     }
 
     pub(super) fn victim(self) -> Option<Victim> {
         match self {
             Self::BrokerKill => Some(Victim::Broker),
             Self::KillAtCommit | Self::KillAtOffsetCommit => Some(Victim::Application),
+            Self::Zombie => Some(Victim::Zombie),
             _ => None,
         }
     }
 
-    /// The rules for the admin API. Those with a victim fire until it is killed, so that a retry
-    /// cannot slip through.
+    /// The rules for the admin API. Those with a victim fire until it is stopped, so that a
+    /// retry cannot slip through.
     pub(super) fn rules(self) -> Vec<Value> {
         let commits = &["EndTxn", "OffsetCommit"][..];
+        let offset_commits = &["OffsetCommit", "TxnOffsetCommit"][..];
+        let heartbeats = &["Heartbeat", "ConsumerGroupHeartbeat"][..];
         let (kind, apis, ms) = match self {
             Self::LostProduceResponse => ("lose-response", &["Produce"][..], None),
             Self::LostCommitResponse => ("lose-response", commits, None),
@@ -64,14 +85,17 @@ impl Preset {
             Self::Timeout => ("timeout", &["EndTxn"][..], None),
             Self::BrokerKill => ("delay", &["Produce"][..], Some(60_000)),
             Self::KillAtCommit => ("disconnect", &["EndTxn"][..], None),
-            Self::KillAtOffsetCommit => {
-                ("disconnect", &["OffsetCommit", "TxnOffsetCommit"][..], None)
-            }
+            Self::KillAtOffsetCommit => ("disconnect", offset_commits, None),
+            Self::AbortedInput => return Vec::new(),
+            Self::Rebalance => ("delay", heartbeats, Some(500)),
+            Self::Zombie => ("error", offset_commits, None),
         };
-        let times = self.victim().is_none().then_some(1);
+        let times = (self.victim().is_none() && self != Self::Rebalance).then_some(1);
+        let code = (kind == "error").then_some("COORDINATOR_LOAD_IN_PROGRESS");
         let rule = |api| {
             json!({
-                "kind": kind, "api": api, "ms": ms, "times": times, "exceptClientId": CLIENT_ID,
+                "kind": kind, "api": api, "ms": ms, "code": code, "times": times,
+                "exceptClientId": CLIENT_ID,
             })
         };
         apis.iter().map(rule).collect()

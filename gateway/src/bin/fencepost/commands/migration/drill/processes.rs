@@ -4,7 +4,7 @@
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::os::unix::process::CommandExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process_group};
@@ -12,15 +12,14 @@ use serde::Deserialize;
 
 use super::Drill;
 
-pub(super) const APPLICATION_LOG: &str = "application.log";
+pub(super) const BROKER_LOG: &str = "broker.log";
 pub(super) const BROKER_DATA: &str = "broker";
 
 pub(super) struct Process(Child);
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // The group may have ended already.
-        kill_process_group(Pid::from_child(&self.0), Signal::KILL).unwrap_or_default();
+        self.signal(Signal::KILL);
         drop(self.0.wait());
     }
 }
@@ -36,7 +35,32 @@ fn log(path: &Path) -> io::Result<File> {
     File::options().create(true).append(true).open(path)
 }
 
+/// The directory for the state of an instance of the application.
+fn dir_of(dir: &Path, instance: usize) -> PathBuf {
+    match instance {
+        0 => dir.join("application"),
+        _ => dir.join(format!("application-{instance}")),
+    }
+}
+
+pub(super) fn log_of(dir: &Path, instance: usize) -> PathBuf {
+    dir_of(dir, instance).with_extension("log")
+}
+
 impl Process {
+    fn signal(&self, signal: Signal) {
+        // The group may have ended already.
+        kill_process_group(Pid::from_child(&self.0), signal).unwrap_or_default();
+    }
+
+    pub(super) fn pause(&self) {
+        self.signal(Signal::STOP);
+    }
+
+    pub(super) fn resume(&self) {
+        self.signal(Signal::CONT);
+    }
+
     pub(super) fn ended(&mut self) -> Option<ExitStatus> {
         self.0.try_wait().ok()?
     }
@@ -60,6 +84,7 @@ impl Process {
             "group.initial.rebalance.delay.ms=0",
             "group.min.session.timeout.ms=1000",
             "journal.reserved.bytes=0",
+            "logging.format=json",
             "message.max.bytes=33554432",
         ] {
             command.args(["--override", setting]);
@@ -67,29 +92,36 @@ impl Process {
         command
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
-            .stderr(log(&dir.join("broker.log"))?);
+            .stderr(log(&dir.join(BROKER_LOG))?);
         let mut broker = Self(command.process_group(0).spawn()?);
         let mut line = String::new();
         if let Some(stdout) = &mut broker.0.stdout {
             BufReader::new(stdout).read_line(&mut line)?;
         }
         let addresses = serde_json::from_str(&line);
-        let failed = |_| io::Error::other(last_line(&dir.join("broker.log")));
+        let failed = |_| io::Error::other(last_line(&dir.join(BROKER_LOG)));
         Ok((broker, addresses.map_err(failed)?))
     }
 
-    pub(super) fn application(drill: &Drill, dir: &Path, bootstrap: &str) -> io::Result<Self> {
-        let own = dir.join("application");
+    pub(super) fn application(
+        drill: &Drill,
+        dir: &Path,
+        bootstrap: &str,
+        instance: usize,
+    ) -> io::Result<Self> {
+        let own = dir_of(dir, instance);
         std::fs::create_dir_all(&own)?;
         let fill = |word: &String| {
             word.replace("{bootstrap}", bootstrap)
+                .replace("{instance}", &instance.to_string())
                 .replace("{dir}", &own.to_string_lossy())
         };
         let mut words = drill.command.iter().map(fill);
         let mut command = Command::new(words.next().unwrap_or_default());
-        let log = log(&dir.join(APPLICATION_LOG))?;
+        let log = log(&log_of(dir, instance))?;
         command
             .args(words)
+            .env("DRILL_INSTANCE", instance.to_string())
             .env("KAFKA_BOOTSTRAP_SERVERS", bootstrap);
         // Its input stays open, because some applications run until it ends.
         command

@@ -4,47 +4,53 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-use kafka_protocol::messages::produce_request::PartitionProduceData;
 use tempfile::TempDir;
 
 use super::Drill;
-use super::input::{Input, SLICES};
+use super::input::{self, Input, SLICES};
+use super::known_bugs;
 use super::output::Output;
 use super::preset::{Preset, Victim};
-use super::processes::{APPLICATION_LOG, Addresses, BROKER_DATA, Process, last_line};
+use super::processes::{Addresses, BROKER_DATA, BROKER_LOG, Process, last_line, log_of};
 use crate::client::admin::Admin;
 use crate::client::cursor::Cursor;
 use crate::client::remote::{Bounds, Remote, all};
 use crate::client::topics::Place;
 use crate::client::{Connect, groups};
 use crate::commands::migration::mirror::create;
+use crate::commands::migration::report::Level;
 use crate::commands::migration::{TIMEOUT_MS, counted, select};
 use crate::output::Failure;
 
-const POLL: Duration = Duration::from_millis(50);
+pub(super) const POLL: Duration = Duration::from_millis(50);
 /// Restarts of an application that exits without any progress in between.
 const RESTARTS_MAX: u32 = 5;
+const NOT_FIRED: &str = "the application sent no request that it applies to";
 
 pub(super) struct Run<'a> {
-    drill: &'a Drill,
+    pub(super) drill: &'a Drill,
     input: &'a Input,
-    /// `None` only between a kill and the restart.
-    application: Option<Process>,
+    /// Instances of the application. Only some presets start the second.
+    pub(super) instances: [Option<Process>; 2],
+    /// How many transactional IDs there were when the second instance started.
+    pub(super) ids_of_first: u64,
     broker: Option<Process>,
     addresses: Addresses,
-    remote: Remote,
+    pub(super) remote: Remote,
     /// The preset, from when it is injected until it has fired.
     armed: Option<Preset>,
-    has_fired: bool,
+    /// The verdict if the output is right.
+    pub(super) verdict: (Level, String),
     restarts: u32,
     /// Declared last, so that it is removed after the processes have ended.
-    dir: TempDir,
+    pub(super) dir: TempDir,
 }
 
 pub(super) struct Ended {
     /// The output, or why the application did not finish.
     pub(super) output: Result<Output, String>,
-    pub(super) has_fired: bool,
+    /// The verdict if the output is right.
+    pub(super) verdict: (Level, String),
     dir: TempDir,
 }
 
@@ -59,7 +65,7 @@ impl Ended {
 
 /// What shows progress: the partitions' bounds, and the offsets of groups.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct State {
+pub(super) struct State {
     bounds: BTreeMap<Place, Bounds>,
     /// The lowest offset that any group has committed.
     committed: BTreeMap<Place, i64>,
@@ -90,18 +96,26 @@ impl<'a> Run<'a> {
             remote: Remote::open(&Connect::to(&addresses.kafka, None, TIMEOUT_MS)).await?,
             drill,
             input,
-            application: None,
+            instances: [None, None],
+            ids_of_first: 0,
             broker: Some(broker),
             addresses,
             armed: None,
-            has_fired: false,
+            verdict: (Level::Note, NOT_FIRED.to_owned()),
             restarts: 0,
             dir,
         };
-        let output = Box::pin(run.feed(preset)).await?;
+        let mut output = Box::pin(run.feed(preset)).await?;
+        if let Err(stuck) = &mut output
+            && preset.is_some_and(Preset::disconnects)
+            && let Some(advice) =
+                known_bugs::hang_after_disconnect(&run.dir.path().join(BROKER_LOG))
+        {
+            *stuck = format!("{stuck}. {advice}");
+        }
         Ok(Ended {
             output,
-            has_fired: run.has_fired,
+            verdict: run.verdict,
             dir: run.dir,
         })
     }
@@ -118,52 +132,71 @@ impl<'a> Run<'a> {
             created.map_err(|why| Failure::Usage(why.to_string()))?;
         }
         self.remote.refresh().await?;
-        self.start_application()?;
-        let slices: Vec<_> = self
-            .input
-            .slices
-            .iter()
-            .filter(|slice| !slice.is_empty())
-            .collect();
-        // Not the first slice if there are others, so that the application has state to lose.
-        let faulty = (1 + usize::try_from(self.drill.seed % (SLICES as u64 - 1)).unwrap_or(0))
-            .min(slices.len() - 1);
+        self.start_instance(0)?;
+        let slices = &self.input.slices;
+        // Not the first slice if there are others, so that the application has state to lose. A
+        // rebalance leaves a slice for the new assignment.
+        let last = SLICES - 1 - usize::from(preset == Some(Preset::Rebalance));
+        let faulty =
+            (1 + usize::try_from(self.drill.seed % last as u64).unwrap_or(0)).min(slices.len() - 1);
         for (number, slice) in slices.iter().enumerate() {
-            if let Some(preset) = preset.filter(|_| number == faulty) {
-                for rule in preset.rules() {
-                    self.admin().add(&rule).await?;
+            match preset {
+                Some(Preset::AbortedInput) => input::write_aborted(&mut self.remote, slice).await?,
+                Some(Preset::Rebalance) if number == faulty => self.begin_rebalance().await?,
+                Some(Preset::Rebalance) if number == faulty + 1 => self.end_rebalance().await?,
+                Some(preset) if number == faulty => {
+                    self.inject(preset).await?;
+                    self.armed = Some(preset);
                 }
-                self.armed = Some(preset);
+                _ => {}
             }
-            let data = |batch: &bytes::Bytes| {
-                PartitionProduceData::default().with_records(Some(batch.clone()))
-            };
-            let slice = slice
-                .iter()
-                .map(|(place, batch)| (place.clone(), data(batch)));
-            all(self.remote.produce(-1, &slice.collect()).await)?;
-            let quiet = if number + 1 == slices.len() {
-                self.drill.quiet_time
-            } else {
-                Duration::ZERO
-            };
-            if let Some(stuck) = self.wait(quiet).await? {
+            input::write(&mut self.remote, slice).await?;
+            if let Some(stuck) = self.wait(Duration::ZERO).await? {
                 return Ok(Err(stuck));
             }
         }
-        self.output().await.map(Ok)
+        if let Some(preset @ Preset::AbortedInput) = preset {
+            // These would bring back old values, which --compare last-per-key sees too.
+            input::write_aborted(&mut self.remote, &slices[0]).await?;
+            self.verdict = preset.passed();
+        }
+        match self.wait(self.drill.quiet_time).await? {
+            Some(stuck) => Ok(Err(stuck)),
+            None => self.output().await.map(Ok),
+        }
     }
 
-    fn admin(&self) -> Admin {
+    pub(super) fn admin(&self) -> Admin {
         Admin::new(&self.addresses.admin)
     }
 
-    fn start_application(&mut self) -> Result<(), Failure> {
-        self.application = None;
-        let started = Process::application(self.drill, self.dir.path(), &self.addresses.kafka);
+    pub(super) async fn inject(&self, preset: Preset) -> Result<(), Failure> {
+        for rule in preset.rules() {
+            self.admin().add(&rule).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn remove_faults(&self) -> Result<(), Failure> {
+        for fault in self.admin().list().await? {
+            self.admin().remove(fault.id).await?;
+        }
+        Ok(())
+    }
+
+    /// A request that a stopped instance sent last must still meet the fault.
+    pub(super) async fn remove_faults_after_last_request(&self) -> Result<(), Failure> {
+        self.remote.client.pause(POLL * 4).await;
+        self.remove_faults().await
+    }
+
+    pub(super) fn start_instance(&mut self, instance: usize) -> Result<(), Failure> {
+        self.instances[instance] = None;
+        let (dir, bootstrap) = (self.dir.path(), &self.addresses.kafka);
+        let started = Process::application(self.drill, dir, bootstrap, instance);
         let failed =
             |error| Failure::Usage(format!("failed to run {}: {error}", self.drill.command[0]));
-        self.application = Some(started.map_err(failed)?);
+        self.instances[instance] = Some(started.map_err(failed)?);
         Ok(())
     }
 
@@ -174,7 +207,9 @@ impl<'a> Run<'a> {
             (State::default(), clock.monotonic(), clock.monotonic());
         loop {
             clock.pause(POLL).await;
-            self.follow_fault().await?;
+            if self.follow_fault().await? {
+                advanced = clock.monotonic();
+            }
             let (state, now) = (self.state().await?, clock.monotonic());
             // Output alone is no progress: an application may write and abort for ever.
             if state.committed != last.committed {
@@ -183,7 +218,7 @@ impl<'a> Run<'a> {
             if state != last {
                 (last, changed) = (state, now);
             }
-            let pending = self.pending(&last).await?;
+            let pending = self.pending(&last).await;
             if pending.is_none() && now >= changed + quiet {
                 return Ok(None);
             }
@@ -199,31 +234,44 @@ impl<'a> Run<'a> {
                     why()
                 )));
             }
-            let ended = self.application.as_mut().and_then(Process::ended);
-            if let Some(status) = ended.filter(|_| pending.is_some()) {
-                if self.restarts == RESTARTS_MAX {
-                    let said = last_line(&self.dir.path().join(APPLICATION_LOG));
-                    return Ok(Some(format!(
-                        "{}; the application keeps exiting ({status}): {said}",
-                        why()
-                    )));
-                }
-                self.restarts += 1;
-                self.start_application()?;
+            if pending.is_some()
+                && let Some(exiting) = self.restart_ended().await?
+            {
+                return Ok(Some(format!("{}; {exiting}", why())));
             }
         }
     }
 
-    /// Notes when the preset has fired, and kills its victim.
-    async fn follow_fault(&mut self) -> Result<(), Failure> {
+    /// Restarts the instances that have exited. Returns why it gives up.
+    async fn restart_ended(&mut self) -> Result<Option<String>, Failure> {
+        for instance in 0..self.instances.len() {
+            let Some(status) = self.instances[instance].as_mut().and_then(Process::ended) else {
+                continue;
+            };
+            if self.is_replaced(instance).await? {
+                self.instances[instance] = None;
+            } else if self.restarts == RESTARTS_MAX {
+                let said = last_line(&log_of(self.dir.path(), instance));
+                let why = format!("the application keeps exiting ({status}): {said}");
+                return Ok(Some(why));
+            } else {
+                self.restarts += 1;
+                self.start_instance(instance)?;
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns whether the preset has just fired, and then stops its victim.
+    async fn follow_fault(&mut self) -> Result<bool, Failure> {
         let Some(preset) = self.armed else {
-            return Ok(());
+            return Ok(false);
         };
         let faults = self.admin().list().await?;
         if faults.iter().all(|fault| fault.fired == 0) {
-            return Ok(());
+            return Ok(false);
         }
-        (self.armed, self.has_fired) = (None, true);
+        (self.armed, self.verdict) = (None, preset.passed());
         match preset.victim() {
             None => {}
             Some(Victim::Broker) => {
@@ -233,19 +281,16 @@ impl<'a> Run<'a> {
                 (self.broker, self.addresses) = (Some(broker), addresses);
             }
             Some(Victim::Application) => {
-                self.application = None;
-                // A request that it sent last must still meet the fault.
-                self.remote.client.pause(POLL * 4).await;
-                for fault in faults {
-                    self.admin().remove(fault.id).await?;
-                }
-                self.start_application()?;
+                self.instances[0] = None;
+                self.remove_faults_after_last_request().await?;
+                self.start_instance(0)?;
             }
+            Some(Victim::Zombie) => self.make_zombie().await?,
         }
-        Ok(())
+        Ok(true)
     }
 
-    async fn state(&mut self) -> Result<State, Failure> {
+    pub(super) async fn state(&mut self) -> Result<State, Failure> {
         let mut committed: BTreeMap<Place, i64> = BTreeMap::new();
         for listed in select::list(&mut self.remote).await? {
             let offsets = self
@@ -269,14 +314,19 @@ impl<'a> Run<'a> {
     }
 
     /// What the application has yet to finish.
-    async fn pending(&mut self, state: &State) -> Result<Option<String>, Failure> {
+    async fn pending(&mut self, state: &State) -> Option<String> {
+        match state.bounds.iter().find(|(_, it)| it.stable < it.end) {
+            Some(((topic, partition), _)) => {
+                Some(format!("a transaction is open on {topic}-{partition}"))
+            }
+            None => self.uncommitted(state).await,
+        }
+    }
+
+    /// Records that the application can read, and for which it has not committed an offset.
+    pub(super) async fn uncommitted(&mut self, state: &State) -> Option<String> {
         for (place, bounds) in &state.bounds {
             let (topic, partition) = place;
-            if bounds.stable < bounds.end {
-                return Ok(Some(format!(
-                    "a transaction is open on {topic}-{partition}"
-                )));
-            }
             let is_read = self.input.topics.contains(topic)
                 || is_repartition(topic)
                 || state.committed.keys().any(|(read, _)| read == topic);
@@ -287,7 +337,7 @@ impl<'a> Run<'a> {
             let unread = Cursor::new(
                 &mut self.remote,
                 place,
-                from..if is_read { bounds.end } else { 0 },
+                from..if is_read { bounds.stable } else { 0 },
                 false,
             );
             // Kafka Streams deletes repartition records meanwhile. The next poll sees that.
@@ -295,14 +345,14 @@ impl<'a> Run<'a> {
                 Ok(0) => {}
                 Ok(count) => {
                     let records = counted(count, "record");
-                    return Ok(Some(format!(
+                    return Some(format!(
                         "no group has committed the last {records} of {topic}-{partition}"
-                    )));
+                    ));
                 }
-                Err(why) => return Ok(Some(why.to_string())),
+                Err(why) => return Some(why.to_string()),
             }
         }
-        Ok(None)
+        None
     }
 
     async fn output(&mut self) -> Result<Output, Failure> {

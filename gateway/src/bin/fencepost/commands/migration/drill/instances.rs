@@ -1,0 +1,134 @@
+//! The presets that run a second instance of the application.
+
+use std::collections::BTreeSet;
+
+use kafka_protocol::messages::leave_group_request::MemberIdentity;
+use kafka_protocol::messages::{GroupId, LeaveGroupRequest};
+
+use super::preset::Preset;
+use super::processes::{Process, last_line, log_of};
+use super::run::{POLL, Run};
+use crate::client::groups;
+use crate::client::topics::text;
+use crate::commands::migration::report::Level;
+use crate::output::Failure;
+
+/// The group and the member ID of a consumer.
+type Member = (String, String);
+
+impl Run<'_> {
+    /// Starts the second instance, and waits until it has joined a group. The preset delays
+    /// heartbeats, so the first instance gets the next slice before it learns of the rebalance.
+    pub(super) async fn begin_rebalance(&mut self) -> Result<(), Failure> {
+        let before = self.members().await?;
+        if before.is_empty() {
+            self.verdict.1 = "the application is not a member of a consumer group".to_owned();
+            return Ok(());
+        }
+        self.inject(Preset::Rebalance).await?;
+        let has_joined = async |run: &mut Self| Ok(!run.members().await?.is_subset(&before));
+        self.add_instance(Preset::Rebalance, "join a group", has_joined)
+            .await
+    }
+
+    /// Waits until the rebalance is over, so that both instances share the remaining slices.
+    pub(super) async fn end_rebalance(&mut self) -> Result<(), Failure> {
+        self.remove_faults().await?;
+        let late = self.remote.client.monotonic() + self.drill.stuck_after;
+        while self.remote.client.monotonic() < late {
+            let listed = groups::list(&mut self.remote.client, &[], &[]).await?;
+            if (listed.iter()).all(|it| matches!(&*it.state, "Stable" | "Empty")) {
+                return Ok(());
+            }
+            self.remote.client.pause(POLL).await;
+        }
+        let why = "the rebalance did not end within --stuck-after";
+        self.verdict = (Level::Fail, why.to_owned());
+        Ok(())
+    }
+
+    /// Pauses the first instance, whose offset commit is being rejected, until a second one has
+    /// processed the same records.
+    pub(super) async fn make_zombie(&mut self) -> Result<(), Failure> {
+        self.instances[0].iter().for_each(Process::pause);
+        self.remove_faults_after_last_request().await?;
+        for member in self.members().await? {
+            self.expire(member).await?;
+        }
+        let has_taken_over = async |run: &mut Self| {
+            let state = run.state().await?;
+            Ok(run.uncommitted(&state).await.is_none())
+        };
+        self.add_instance(Preset::Zombie, "take over", has_taken_over)
+            .await?;
+        self.instances[0].iter().for_each(Process::resume);
+        Ok(())
+    }
+
+    /// Whether an instance that has exited must stay down because the other one has replaced it.
+    /// If they share a transactional ID, each restart would fence the other.
+    pub(super) async fn is_replaced(&mut self, instance: usize) -> Result<bool, Failure> {
+        let other = self.instances[1 - instance].as_mut();
+        let other_runs = other.is_some_and(|other| other.ended().is_none());
+        Ok(other_runs && self.transactional_ids().await? <= self.ids_of_first)
+    }
+
+    /// Starts the second instance, and waits until it has reached `goal`.
+    async fn add_instance(
+        &mut self,
+        preset: Preset,
+        goal: &str,
+        is_reached: impl AsyncFn(&mut Self) -> Result<bool, Failure>,
+    ) -> Result<(), Failure> {
+        self.ids_of_first = self.transactional_ids().await?;
+        self.start_instance(1)?;
+        let patience = self.drill.stuck_after;
+        let late = self.remote.client.monotonic() + patience;
+        self.verdict = loop {
+            self.remote.client.pause(POLL).await;
+            if is_reached(self).await? {
+                self.verdict = preset.passed();
+                return Ok(());
+            }
+            if let Some(status) = self.instances[1].as_mut().and_then(Process::ended) {
+                let said = last_line(&log_of(self.dir.path(), 1));
+                let why = format!(
+                    "a second instance exited ({status}): {said}; use {{instance}} to give each \
+                     its own ports and IDs"
+                );
+                break (Level::Note, why);
+            }
+            if self.remote.client.monotonic() >= late {
+                let why = format!("a second instance did not {goal} within {patience:?}");
+                break (Level::Unknown, why);
+            }
+        };
+        self.instances[1] = None;
+        Ok(())
+    }
+
+    async fn transactional_ids(&self) -> Result<u64, Failure> {
+        let admin = self.admin();
+        admin.parse(admin.get("transactions").await?["matched"].take())
+    }
+
+    async fn members(&mut self) -> Result<BTreeSet<Member>, Failure> {
+        let (client, mut all) = (&mut self.remote.client, BTreeSet::new());
+        for listed in groups::list(client, &[], &[]).await? {
+            let members = groups::describe(client, &listed.group).await?.members;
+            all.extend((members.iter()).map(|it| (listed.group.clone(), it.member_id.to_string())));
+        }
+        Ok(all)
+    }
+
+    /// Removes a member from its group, as its session timeout would. If the broker rejects that,
+    /// the timeout still does it.
+    async fn expire(&mut self, (group, member): Member) -> Result<(), Failure> {
+        let request = LeaveGroupRequest::default()
+            .with_group_id(GroupId(text(&group)))
+            .with_members(vec![
+                MemberIdentity::default().with_member_id(text(&member)),
+            ]);
+        self.remote.client.call(None, |_| request).await.map(drop)
+    }
+}
