@@ -437,7 +437,7 @@ fn plans_of_groups_agree(bench: &Bench, dir: &Path) {
         &[&["reset-offsets", "busy", "idle"][..], &rest].concat(),
         false,
     );
-    assert!(why.contains("busy is in state Stable"), "{why}");
+    assert!(why.contains("group busy in state Stable"), "{why}");
     let moved: Vec<Value> = serde_json::from_str(&out).unwrap();
     assert_eq!(moved.len(), 3, "{out}");
     let (out, why) = bench.ours_output(&["describe", "nobody", "idle"], false);
