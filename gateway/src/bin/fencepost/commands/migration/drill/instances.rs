@@ -22,7 +22,8 @@ impl Run<'_> {
     pub(super) async fn begin_rebalance(&mut self) -> Result<(), Failure> {
         let before = self.members().await?;
         if before.is_empty() {
-            self.verdict.1 = "the application is not a member of a consumer group".to_owned();
+            let why = "the application is not a member of a consumer group";
+            self.verdict = (Level::Note, why.to_owned());
             return Ok(());
         }
         self.inject(Preset::Rebalance).await?;
