@@ -200,8 +200,8 @@ fn describe(
         partition.last_known_elr = Some(Vec::new());
         match slot.unavailable() {
             None => (partition.leader_id, partition.leader_epoch) = leader,
-            Some(error) => {
-                partition.error_code = error_code::unavailable_partition(&error).code();
+            Some(_) => {
+                partition.error_code = error_code::NO_LEADER.code();
                 partition.leader_id = BrokerId(-1);
                 partition.isr_nodes = Vec::new();
                 partition.offline_replicas = replicas;

@@ -256,8 +256,8 @@ fn describe(routing: &Routing<'_>, hosted: &HostedTopic) -> MetadataResponseTopi
         partition.isr_nodes.clone_from(&replicas);
         match slot.unavailable() {
             None => (partition.leader_id, partition.leader_epoch) = leader,
-            Some(error) => {
-                partition.error_code = error_code::unavailable_partition(&error).code();
+            Some(_) => {
+                partition.error_code = error_code::NO_LEADER.code();
                 partition.leader_id = BrokerId(-1);
                 partition.isr_nodes = Vec::new();
                 partition.offline_replicas = replicas;

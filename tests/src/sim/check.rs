@@ -86,7 +86,7 @@ async fn topics(
                 .partitions
                 .iter()
                 .all(|p| p.error_code == 0 && p.leader_id.0 == 0);
-        let damaged = topic.partitions.iter().filter(|p| p.error_code == 56);
+        let damaged = topic.partitions.iter().filter(|p| p.error_code == 5);
         offline.extend(damaged.map(|p| (topic.topic_id, p.partition_index)));
         if !whole && client.history.durable() {
             client

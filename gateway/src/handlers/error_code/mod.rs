@@ -82,7 +82,11 @@ pub fn delete_records(error: &TrimError) -> ResponseError {
     }
 }
 
-/// A partition that exists but is not open: in Metadata, Fetch and ListOffsets.
+/// A partition that exists but is not open: in Metadata and DescribeTopicPartitions. As in Kafka,
+/// the cause makes no difference; kafkajs fails on any other code.
+pub(crate) const NO_LEADER: ResponseError = ResponseError::LeaderNotAvailable;
+
+/// A partition that exists but is not open: in Fetch, ListOffsets and other requests for its data.
 pub fn unavailable_partition(error: &AppendError) -> ResponseError {
     match error {
         AppendError::Storage(_) | AppendError::Offline(_) | AppendError::Full => {

@@ -12,7 +12,8 @@ use kafka_protocol::messages::offset_commit_request::{
 };
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::{
-    GroupId, InitProducerIdRequest, OffsetCommitRequest, OffsetFetchRequest,
+    DescribeTopicPartitionsRequest, GroupId, InitProducerIdRequest, OffsetCommitRequest,
+    OffsetFetchRequest,
 };
 
 use crate::compaction::{EAGER, NOBODY, SOON, await_left, keyed, set};
@@ -260,6 +261,13 @@ async fn is_offline(target: &Target, topic: &str, path: &str) {
     assert_eq!(produced(&mut client, topic).await, 56);
     let fetched = client.call(&fetch_request(topic, &[(0, 0)]), 12).await;
     assert_eq!(partitions(&fetched.unwrap())[0].error_code, 56);
+    let metadata = ops::metadata(&mut client, topic).await.unwrap();
+    let listed = &metadata.topics[0].partitions[0];
+    assert_eq!((listed.error_code, listed.leader_id.0), (5, -1));
+    let request = DescribeTopicPartitionsRequest::default().with_response_partition_limit(100);
+    let described = client.call(&request, 0).await.unwrap();
+    let listed = &described.topics[0].partitions[0];
+    assert_eq!((listed.error_code, listed.leader_id.0), (5, -1));
     let ready = target.admin("/readyz");
     assert_eq!(ready.status, 503, "{ready:?}");
     assert!(
