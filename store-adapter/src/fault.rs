@@ -97,14 +97,28 @@ impl Fault {
     ];
 }
 
+/// More deliberate faults. New ones go here, because [`Fault`] is released and exhaustive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Flaw {
+    /// A batch that reuses the sequence numbers of an aborted one is acknowledged as a duplicate.
+    ReuseAcknowledged,
+}
+
+impl Flaw {
+    /// Every flaw.
+    pub const ALL: &[Flaw] = &[Flaw::ReuseAcknowledged];
+}
+
 #[cfg(any(test, feature = "planted-faults"))]
 mod active {
     use std::cell::Cell;
 
-    use super::Fault;
+    use super::{Fault, Flaw};
 
     thread_local! {
         static PLANTED: Cell<Option<Fault>> = const { Cell::new(None) };
+        static FLAW: Cell<Option<Flaw>> = const { Cell::new(None) };
     }
 
     /// Plants `fault` (or none) for everything that runs on this thread. The simulation is
@@ -117,14 +131,31 @@ mod active {
     pub fn planted(fault: Fault) -> bool {
         PLANTED.with(|planted| planted.get() == Some(fault))
     }
+
+    /// Like [`plant`], for a flaw.
+    pub fn plant_flaw(flaw: Option<Flaw>) {
+        FLAW.set(flaw);
+    }
+
+    /// Whether `flaw` is planted on this thread.
+    pub fn has_flaw(flaw: Flaw) -> bool {
+        FLAW.get() == Some(flaw)
+    }
 }
 
 #[cfg(any(test, feature = "planted-faults"))]
-pub use active::{plant, planted};
+pub use active::{has_flaw, plant, plant_flaw, planted};
 
 /// Whether `fault` is planted: never, without the feature.
 #[cfg(not(any(test, feature = "planted-faults")))]
 #[inline]
 pub const fn planted(_fault: Fault) -> bool {
+    false
+}
+
+/// Whether `flaw` is planted: never, without the feature.
+#[cfg(not(any(test, feature = "planted-faults")))]
+#[inline]
+pub const fn has_flaw(_flaw: Flaw) -> bool {
     false
 }

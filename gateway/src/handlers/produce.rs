@@ -264,12 +264,15 @@ impl Unordered {
                 partition.redirect(valid.batch.header());
                 refuse(ResponseError::NotLeaderOrFollower)
             }
-            Ok(valid) => Outcome::Appending {
-                ticket: partition.append_opening(&valid.batch, opening, admitted),
-                timestamp: valid
-                    .log_append_time
-                    .map_or(Timestamp::Create, Timestamp::LogAppend),
-                partition: partition.clone(),
+            Ok(valid) => match partition.produce(&valid.batch, opening, admitted) {
+                Ok(ticket) => Outcome::Appending {
+                    ticket,
+                    timestamp: valid
+                        .log_append_time
+                        .map_or(Timestamp::Create, Timestamp::LogAppend),
+                    partition: partition.clone(),
+                },
+                Err(_) => refuse(error_code::SEQUENCE_REUSED),
             },
             Err(error) => {
                 let has_log_start = error_code::validate_has_log_start(&error);

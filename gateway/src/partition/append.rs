@@ -23,6 +23,11 @@ pub struct Appended {
     pub duplicate_of: Option<i64>,
 }
 
+/// A batch of a later transaction starts at a sequence number of an aborted batch. Its producer
+/// must abort and raise its epoch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct SequenceReused;
+
 /// An append after its first stage.
 #[derive(Debug)]
 pub enum Ticket {
@@ -50,20 +55,32 @@ impl Partition {
         self.append_opening(batch, Opening::None, admitted)
     }
 
-    /// As [`Partition::append`], for a batch that may open a transaction.
+    /// As [`Partition::append`], for a batch that may open a transaction. A sequence number that
+    /// is reused after an abort is out of order.
     pub fn append_opening(
         self: &Arc<Self>,
         batch: &Batch,
         opening: Opening<'_>,
         admitted: Admitted,
     ) -> Ticket {
+        let ticket = self.produce(batch, opening, admitted);
+        ticket.unwrap_or(Ticket::Ready(Err(AppendError::OutOfOrderSequence)))
+    }
+
+    /// As [`Partition::append_opening`], but reports a reused sequence number as such.
+    pub(crate) fn produce(
+        self: &Arc<Self>,
+        batch: &Batch,
+        opening: Opening<'_>,
+        admitted: Admitted,
+    ) -> Result<Ticket, SequenceReused> {
         let append_ms = self.deps.env.clock.wall_ms();
         let header = batch.header();
         let mut state = self.state.lock();
         // Under the lock: what is ordered behind the publication of a fence is refused by it.
         let fences = &self.deps.fences;
         if fences.is_stale(header.producer_id, header.producer_epoch) {
-            return Ticket::Ready(Err(AppendError::StaleEpoch));
+            return Ok(Ticket::Ready(Err(AppendError::StaleEpoch)));
         }
         let stamped = batch.stamp(state.next_offset, self.epoch());
         let meta = BatchMeta {
@@ -73,10 +90,17 @@ impl Partition {
         if let Err(error) = state.may_append() {
             // It will come again: until then nothing that was sent behind it may take its place.
             state.producers.redirect(&meta);
-            return Ticket::Ready(Err(error));
+            return Ok(Ticket::Ready(Err(error)));
         }
         let verdict = state.producers.classify(&meta);
-        self.deps.classified.count(&verdict);
+        match state.reuse(&meta, verdict, opening) {
+            Reuse::No => self.deps.classified.count(&verdict),
+            Reuse::Unknown => return Ok(Ticket::Ready(Err(AppendError::Unverified))),
+            Reuse::Yes => {
+                self.deps.classified.count(&Verdict::OutOfOrder);
+                return Err(SequenceReused);
+            }
+        }
         let goes_on = matches!(
             verdict,
             Verdict::Accept | Verdict::OutOfOrder | Verdict::InvalidTxnState
@@ -86,10 +110,18 @@ impl Partition {
             if reason == AppendError::Unverified {
                 state.producers.refuse(&meta);
             }
-            return self.refuse(reason, admitted);
+            return Ok(self.refuse(reason, admitted));
         }
-        match verdict {
+        Ok(match verdict {
             Verdict::Accept => self.queue(&mut state, stamped, meta, admitted),
+            // A replaced leader may not know that the original was aborted.
+            Verdict::DuplicateDurable(of) if meta.is_transactional => {
+                self.if_leader(Ticket::Ready(Ok(self.duplicate(of))), admitted)
+            }
+            Verdict::DuplicateQueued(of) if meta.is_transactional => {
+                let original = self.wait_behind(&state, self.duplicate(of), Admitted::default());
+                self.if_leader(original, admitted)
+            }
             Verdict::DuplicateDurable(of) => Ticket::Ready(Ok(self.duplicate(of))),
             Verdict::DuplicateQueued(of) => self.wait_behind(&state, self.duplicate(of), admitted),
             // librdkafka treats OUT_OF_ORDER_SEQUENCE_NUMBER as fatal after a retriable error.
@@ -100,7 +132,7 @@ impl Partition {
             Verdict::StaleEpoch => self.refuse(AppendError::StaleEpoch, admitted),
             Verdict::InvalidTxnState => self.refuse(AppendError::InvalidTxnState, admitted),
             Verdict::InvalidRecord => Ticket::Ready(Err(AppendError::InvalidRecord)),
-        }
+        })
     }
 
     /// A refusal that rests on what this broker knows of the producer and ends the producer's
@@ -108,17 +140,23 @@ impl Partition {
     /// it still leads is found out before the answer. What `admitted` counts stays counted until
     /// then.
     pub(super) fn refuse(self: &Arc<Self>, reason: AppendError, admitted: Admitted) -> Ticket {
+        self.if_leader(Ticket::Ready(Err(reason)), admitted)
+    }
+
+    /// The outcome of `ticket`, if the store then confirms that this broker still leads.
+    fn if_leader(self: &Arc<Self>, ticket: Ticket, admitted: Admitted) -> Ticket {
         let (answer, receive) = oneshot::channel();
         let partition = self.clone();
         let task = Box::pin(async move {
+            let outcome = ticket.outcome().await;
             let store = &partition.deps.store;
             let led = store.acquire(partition.id, partition.epoch()).await;
-            let outcome = Err(led.err().map_or(reason, AppendError::from));
+            let outcome = led.map_err(AppendError::from).and(outcome);
             drop(admitted);
             // A client that went away is not waiting.
             answer.send(outcome).unwrap_or_default();
         });
-        drop(self.deps.env.runtime.spawn("refuse", task));
+        drop(self.deps.env.runtime.spawn("confirm-leader", task));
         Ticket::Queued(receive)
     }
 
@@ -203,7 +241,39 @@ impl Partition {
     }
 }
 
+/// Whether a batch reuses the sequence numbers of an aborted one in a later transaction.
+enum Reuse {
+    No,
+    Yes,
+    /// Not known yet, of this batch or of the one before it. The client retries.
+    Unknown,
+}
+
 impl State {
+    fn reuse(&mut self, meta: &BatchMeta, verdict: Verdict, opening: Opening<'_>) -> Reuse {
+        let producers = &mut self.producers;
+        let may_reuse = matches!(verdict, Verdict::DuplicateDurable(_) | Verdict::OutOfOrder);
+        if !(may_reuse && producers.reuses_aborted(meta)) {
+            return if producers.follows_reuse(meta) {
+                Reuse::Unknown
+            } else {
+                Reuse::No
+            };
+        }
+        let reuse = match opening {
+            _ if producers.is_in_txn(meta) => Reuse::Yes,
+            Opening::Verified(guard) if guard.is_denied() => Reuse::No,
+            Opening::Verified(_) => Reuse::Yes,
+            // The abort was applied, or the partition opened, after the request was inspected.
+            Opening::None | Opening::Unverified => {
+                producers.refuse(meta);
+                return Reuse::Unknown;
+            }
+        };
+        producers.resolve_reuse(meta);
+        reuse
+    }
+
     /// Whether a batch may open the transaction that it would open, if it would.
     fn may_open(&self, meta: &BatchMeta, opening: Opening<'_>) -> Result<(), AppendError> {
         if !meta.is_transactional || self.producers.is_in_txn(meta) {
@@ -324,6 +394,24 @@ mod tests {
         assert_eq!(send(&new, 1).await, Ok(1));
         assert_eq!(send(&new, 3).await, Err(AppendError::OutOfOrderSequence));
         assert_eq!(send(&new, 2).await, Ok(2));
+    }
+
+    #[tokio::test]
+    async fn a_replaced_leader_acknowledges_no_transactional_duplicate() {
+        let first = Arc::new(MemoryStore::new());
+        first.open_shard(SHARD, instance(1)).await.unwrap();
+        first.create(LOG, "t", SHARD).await.unwrap();
+        let old = lead(&first, 1).await;
+        let batch = Batch::assemble(header(0x10, (7, 0, 0)), &[12, 0, 0, 0, 1, 0, 0]);
+        let send = || old.append_opening(&batch, Opening::Unverified, Admitted::default());
+        // The second is a retry of a batch that is still queued.
+        for ticket in [send(), send()] {
+            assert_eq!(ticket.outcome().await.unwrap().base_offset, 0);
+        }
+        assert_eq!(send().outcome().await.unwrap().duplicate_of, Some(0));
+        let second = first.another_handle();
+        second.open_shard(SHARD, instance(2)).await.unwrap();
+        assert_eq!(send().outcome().await, Err(AppendError::NotLeader));
     }
 
     #[tokio::test]

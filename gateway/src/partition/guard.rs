@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use coordinator::machine::producer::BatchMeta;
+use coordinator::machine::producer::{BatchMeta, Verdict};
 use store_adapter::batch::BatchHeader;
 use store_adapter::ids::{ProducerEpoch, ProducerId};
 
@@ -62,6 +62,10 @@ pub struct Guard {
     implicit: bool,
     /// The transaction for which the coordinator gave its word.
     txn_seq: Option<u64>,
+    /// The batch has the sequence numbers of an aborted one, and is never stored.
+    matches_aborted: bool,
+    /// The coordinator has no transaction of the batch's epoch that includes the partition.
+    denied: bool,
 }
 
 impl Guard {
@@ -75,8 +79,22 @@ impl Guard {
         self.txn_seq
     }
 
+    /// Whether the batch has exactly the sequence numbers of an aborted one.
+    pub(crate) fn matches_aborted(&self) -> bool {
+        self.matches_aborted
+    }
+
+    /// Notes that the partition is in no later transaction, so the batch is a duplicate.
+    pub(crate) fn deny(&mut self) {
+        self.denied = true;
+    }
+
+    pub(super) fn is_denied(&self) -> bool {
+        self.denied
+    }
+
     pub(super) fn stands(&self, guards: &Guards) -> bool {
-        guards.stands(self.id, self.number)
+        !self.matches_aborted && guards.stands(self.id, self.number)
     }
 
     /// Whether the partition was added to the transaction for this batch (Produce v12+).
@@ -120,6 +138,7 @@ impl Partition {
             void: false,
         };
         let number = state.guards.leave(meta.producer_id, standing);
+        let verdict = state.producers.classify(&meta);
         drop(state);
         Some(Guard {
             partition: Arc::clone(self),
@@ -127,7 +146,15 @@ impl Partition {
             number,
             implicit,
             txn_seq: None,
+            matches_aborted: matches!(verdict, Verdict::DuplicateDurable(_)),
+            denied: false,
         })
+    }
+
+    /// Whether a batch starts at a sequence number of an aborted one.
+    pub(crate) fn reuses_aborted(&self, header: &BatchHeader) -> bool {
+        let meta = self.first_meta(header, false);
+        self.state.lock().producers.reuses_aborted(&meta)
     }
 
     /// The coordinator's answer makes a first batch come again: what was sent behind it must not

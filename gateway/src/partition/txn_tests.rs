@@ -470,3 +470,24 @@ async fn aborted_transactions_are_listed_for_every_reader_that_can_meet_them() {
         assert_eq!(read.aborted, None);
     }
 }
+
+#[tokio::test]
+async fn no_batch_is_acknowledged_while_a_reused_sequence_number_awaits_its_retry() {
+    let store = created().await;
+    let led = lead(&store, 1).await;
+    let (reusing, next) = (txn_batch(7, 0, 0), txn_batch(7, 0, 1));
+    assert_eq!(base(put(&led, &reusing)).await, Ok(0));
+    assert_eq!(base(led.append_marker(marker(7, 0, false, 1))).await, Ok(1));
+    let verified = |batch: &Batch| {
+        let mut guard = led.guard(batch.header(), false).unwrap();
+        guard.approved_for(2);
+        led.produce(batch, Opening::Verified(&guard), Admitted::default())
+    };
+    // The coordinator did not respond in time for the first batch, but does for the second.
+    led.refuse_first(reusing.header());
+    let held = base(verified(&next).unwrap()).await;
+    assert_eq!(held, Err(AppendError::Unverified));
+    assert_eq!(verified(&reusing).unwrap_err(), append::SequenceReused);
+    assert_eq!(ends(&led), (2, 2));
+    assert_eq!(base(verified(&next).unwrap()).await, Ok(2));
+}

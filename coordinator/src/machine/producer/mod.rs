@@ -8,6 +8,7 @@
 pub mod entry;
 pub mod id_block;
 pub mod refused;
+mod reuse;
 mod states;
 pub mod txn_index;
 pub mod window;

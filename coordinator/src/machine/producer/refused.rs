@@ -66,11 +66,14 @@ impl Refused {
 
     /// Whether another batch must come before this one. Forgotten after `limit_ms`.
     pub(super) fn forbids(&self, batch: &BatchMeta, limit_ms: i64) -> bool {
-        self.0.get(&batch.producer_id).is_some_and(|first| {
-            first.epoch == batch.producer_epoch
-                && first.seq < batch.first_seq
-                && first.holds(batch, limit_ms)
-        })
+        self.before(batch, limit_ms).is_some()
+    }
+
+    /// The first sequence number of the batch that must come before this one.
+    pub(super) fn before(&self, batch: &BatchMeta, limit_ms: i64) -> Option<Sequence> {
+        let first = self.0.get(&batch.producer_id)?;
+        let is_earlier = first.epoch == batch.producer_epoch && first.seq < batch.first_seq;
+        (is_earlier && first.holds(batch, limit_ms)).then_some(first.seq)
     }
 
     /// The log knows the producer now.

@@ -52,19 +52,20 @@ struct Queued {
 pub struct ProducerStates {
     expiration_ms: i64,
     durable: BTreeMap<ProducerId, ProducerEntry>,
-    txns: TxnIndex,
-    log_start_offset: i64,
+    pub(super) txns: TxnIndex,
+    pub(super) log_start_offset: i64,
     log_end_offset: i64,
     last_batch: Option<BatchProof>,
     tail: VecDeque<BatchMeta>,
     queued: BTreeMap<ProducerId, Queued>,
     refused: Refused,
-    /// Batches that were rejected because the partition could not be written.
-    redirected: Refused,
+    /// Batches that got a retriable error because the partition could not be written, or that
+    /// got one and reuse a sequence number.
+    pub(super) redirected: Refused,
 }
 
 /// How long such a rejection explains a gap: longer than requests stay in flight.
-const REDIRECTED_MS: i64 = 10_000;
+pub(super) const REDIRECTED_MS: i64 = 10_000;
 
 impl ProducerStates {
     /// The state of an empty log. A producer without an append for `expiration_ms`
@@ -200,17 +201,15 @@ impl ProducerStates {
     }
 
     /// Whether the coordinator has to be asked before a transactional batch may be taken: it is in
-    /// no open transaction, is no repetition, and is not refused whatever the answer is.
+    /// no open transaction, and is either new or matches an aborted batch.
     pub fn wants_verification(&self, batch: &BatchMeta) -> bool {
         if !batch.is_transactional || self.is_in_txn(batch) {
             return false;
         }
         match self.classify(batch) {
             Verdict::Accept | Verdict::OutOfOrder | Verdict::InvalidTxnState => true,
-            Verdict::DuplicateDurable(_)
-            | Verdict::DuplicateQueued(_)
-            | Verdict::StaleEpoch
-            | Verdict::InvalidRecord => false,
+            Verdict::DuplicateDurable(_) => self.reuses_aborted(batch),
+            Verdict::DuplicateQueued(_) | Verdict::StaleEpoch | Verdict::InvalidRecord => false,
         }
     }
 
@@ -306,6 +305,9 @@ impl ProducerStates {
         let data = has_state(batch) && !batch.is_control && batch.first_seq.0 >= 0;
         if data && self.projected(batch.producer_id, batch.append_ms).is_none() {
             self.refused.note(batch, self.expiration_ms);
+        } else if data && self.reuses_aborted(batch) {
+            self.redirected.note(batch, REDIRECTED_MS);
+            self.redirected.renew(batch);
         }
     }
 
@@ -416,7 +418,7 @@ impl ProducerStates {
     }
 
     /// The entry that `id` will have when the tail is durable, unless it has expired.
-    fn projected(&self, id: ProducerId, now_ms: i64) -> Option<&ProducerEntry> {
+    pub(super) fn projected(&self, id: ProducerId, now_ms: i64) -> Option<&ProducerEntry> {
         let queued = self.queued.get(&id).map(|queued| &queued.entry);
         queued
             .or_else(|| self.durable.get(&id))

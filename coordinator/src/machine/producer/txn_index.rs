@@ -103,6 +103,20 @@ impl TxnIndex {
         self.aborted.drain(..below);
     }
 
+    /// Whether the producer's batch at `offset` belongs to an aborted transaction.
+    pub(super) fn is_aborted(&self, producer_id: ProducerId, offset: i64) -> bool {
+        let begin = self.aborted.partition_point(|txn| txn.last_offset < offset);
+        for txn in self.aborted.get(begin..).unwrap_or_default() {
+            if txn.producer_id == producer_id {
+                return txn.first_offset <= offset;
+            }
+            if txn.last_stable_offset.is_some_and(|stable| stable > offset) {
+                break;
+            }
+        }
+        false
+    }
+
     /// The aborted transactions that a reader of `from..upto` must know: those whose marker is at
     /// or behind `from` and whose first record is below `upto`. In order of first offsets.
     pub fn aborted(&self, from: i64, upto: i64) -> Vec<AbortedTxn> {

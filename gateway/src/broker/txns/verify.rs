@@ -1,6 +1,9 @@
 //! The first batch of a transaction on a partition (KIP-890): before it opens the transaction the
 //! coordinator is asked, with no lock held. Below Produce v12 whether the partition is in the
 //! transaction; from v12 on it is added.
+//!
+//! A batch that matches an aborted one is verified too: it is a duplicate only if no later
+//! transaction includes the partition.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,7 +64,7 @@ pub(crate) enum Verification {
     NotNeeded,
     /// Nobody is asked, by configuration.
     Off,
-    /// The coordinator knows of it.
+    /// The coordinator knows of it, or it matches an aborted batch and the guard has the verdict.
     Passed(Guard),
     /// It is refused.
     Failed(Unverified),
@@ -101,7 +104,8 @@ pub(crate) fn look(broker: &Broker, version: i16, candidates: Vec<Candidate>) ->
     let implicit = version >= IMPLICIT_FROM;
     let off = !implicit && !broker.config().txn_partition_verification;
     let off = off || planted(Fault::NotVerified);
-    if off {
+    let reuses = |one: &Candidate| one.partition.reuses_aborted(&one.header);
+    if off && !candidates.iter().any(reuses) {
         return Looked::Known(candidates.iter().map(|_| Verification::Off).collect());
     }
     let guards: Vec<Option<Guard>> = candidates
@@ -109,7 +113,9 @@ pub(crate) fn look(broker: &Broker, version: i16, candidates: Vec<Candidate>) ->
         .map(|one| one.partition.guard(&one.header, implicit))
         .collect();
     let mut asked = Vec::new();
-    for (one, _) in candidates.iter().zip(&guards).filter(|(_, g)| g.is_some()) {
+    let asks = |guard: &Guard| needs_coordinator(guard, implicit);
+    let guarded = candidates.iter().zip(&guards);
+    for (one, _) in guarded.filter(|(_, guard)| guard.as_ref().is_some_and(asks)) {
         asked.push(Named {
             topic: one.topic.name.as_str().into(),
             topic_id: Some(one.topic.id),
@@ -117,7 +123,7 @@ pub(crate) fn look(broker: &Broker, version: i16, candidates: Vec<Candidate>) ->
         });
     }
     let Some(first) = candidates.first().filter(|_| !asked.is_empty()) else {
-        return Looked::Known(candidates.iter().map(|_| Verification::NotNeeded).collect());
+        return Looked::Known(guards.into_iter().map(unasked).collect());
     };
     let session = Session {
         pid: first.header.producer_id,
@@ -130,6 +136,16 @@ pub(crate) fn look(broker: &Broker, version: i16, candidates: Vec<Candidate>) ->
         session,
         implicit,
     })
+}
+
+/// From v12 on, a batch joins the current transaction by itself. If it matches an aborted batch,
+/// asking would only begin a transaction for what may be a late copy.
+fn needs_coordinator(guard: &Guard, implicit: bool) -> bool {
+    !(implicit && guard.matches_aborted())
+}
+
+fn unasked(guard: Option<Guard>) -> Verification {
+    guard.map_or(Verification::NotNeeded, Verification::Passed)
 }
 
 impl Question {
@@ -149,8 +165,9 @@ impl Question {
         let verified = within(broker, patience, verified).await;
         let candidates = self.candidates.iter().zip(self.guards);
         let outcomes = candidates.map(|(one, guard)| {
-            let Some(mut guard) = guard else {
-                return Verification::NotNeeded;
+            let mut guard = match guard {
+                Some(guard) if needs_coordinator(&guard, self.implicit) => guard,
+                other => return unasked(other),
             };
             let why = match &verified {
                 Ok(verified) if !one.is_in(&verified.missing) => {
@@ -162,6 +179,9 @@ impl Question {
             };
             if why.comes_again() {
                 one.partition.refuse_first(&one.header);
+            } else if guard.matches_aborted() {
+                guard.deny();
+                return Verification::Passed(guard);
             }
             Verification::Failed(why)
         });

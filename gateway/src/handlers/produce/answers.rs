@@ -25,6 +25,13 @@ pub(super) fn refused(refusal: Refusal) -> PartitionProduceResponse {
             let why = "The topic is a read-only mirror until `fencepost mirror --promote` is run.";
             failed(code, None).with_error_message(Some(StrBytes::from_static_str(why)))
         }
+        Refusal::Code(code @ error_code::SEQUENCE_REUSED) => {
+            let why = "The sequence number belongs to an aborted batch. Abort and retry the \
+                       transaction.";
+            // With -1 Java retries, and with a start past their last offset Java and franz-go
+            // reset their sequence numbers without an abort.
+            failed(code, Some(0)).with_error_message(Some(StrBytes::from_static_str(why)))
+        }
         Refusal::Code(code) => failed(code, None),
         Refusal::Invalid(error, log_start) => {
             let mut response = failed(error_code::validate(&error), log_start);

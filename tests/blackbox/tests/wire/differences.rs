@@ -46,6 +46,13 @@ pub(crate) const KNOWN_DIFFERENCES: &[(&str, &str)] = &[
          transaction's lowest and rejects the correct batch too.",
     ),
     (
+        "sequence-reused-after-abort",
+        "If a batch reuses a sequence number of an aborted batch in a later transaction of the \
+         same epoch, it gets UNKNOWN_PRODUCER_ID (59), and the client aborts and raises its \
+         epoch. Kafka acknowledges it as a duplicate, which loses its records, or returns \
+         OUT_OF_ORDER_SEQUENCE_NUMBER (45) if the record count differs.",
+    ),
+    (
         "recreated-in-a-transaction",
         "A topic that is deleted and recreated during a transaction is a different topic and must \
          be added again. Until then, Produce gets INVALID_TXN_STATE (48), or TRANSACTION_ABORTABLE \
@@ -267,6 +274,7 @@ fn every_difference_is_tested() {
         include_str!("topics.rs"),
         include_str!("transactions/crashes.rs"),
         include_str!("transactions/held.rs"),
+        include_str!("transactions/reuse.rs"),
         include_str!("transactions/verification.rs"),
         include_str!("trimming.rs"),
         include_str!("txn_apis/adding.rs"),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use blackbox::flights::wall::pause;
 use blackbox::raw::route::Duty;
-use blackbox::raw::{group, ops};
+use blackbox::raw::{group, ops, txn};
 
 use super::Three;
 use crate::kit::P;
@@ -73,4 +73,36 @@ async fn a_stall_of_all_brokers_moves_nothing() {
         assert_eq!(three.produce(partition, P(-1, -1, -1, 1)).await, (0, 0));
     }
     assert_eq!(slots(&three), before);
+}
+
+#[tokio::test]
+async fn a_sequence_number_reused_after_an_abort_is_rejected_across_brokers_and_takeovers() {
+    let mut three = Three::start().await;
+    let (id, partition) = (three.name_on(1).await, three.led_by(2).await);
+    let session = three.open(&id, &[partition]).await;
+    let request = |sequence| {
+        let mut batch = P(session.0, session.1, sequence, 1).spec();
+        batch.attributes = txn::TRANSACTIONAL;
+        txn::produce_request(&id, "t", partition, batch.build())
+    };
+    let (mut coordinator, mut leader) = (three.broker(1).await, three.broker(2).await);
+    let ended = txn_apis::end(&mut coordinator, &id, session, false, 3).await;
+    assert_eq!(ended.0, 0);
+    let of = [("t", &[partition][..])];
+    let added = txn_apis::add(&mut coordinator, &id, session, &of, 3).await;
+    assert_eq!(added, [0]);
+    let response = txn_apis::produce(&mut leader, &request(0), 9).await;
+    assert_eq!(response[0].error_code, 59);
+
+    three.cluster.kill(2).unwrap();
+    three.cluster.await_takeover().unwrap();
+    let mut code = 6;
+    for _ in 0..10_000 {
+        let mut leader = three.connect(Duty::Partition("t", partition)).await;
+        code = txn_apis::produce(&mut leader, &request(0), 9).await[0].error_code;
+        if code != 6 {
+            break;
+        }
+    }
+    assert_eq!(code, 59);
 }

@@ -3,6 +3,7 @@
 mod crashes;
 mod held;
 mod reading;
+mod reuse;
 mod verification;
 
 use blackbox::raw::{RawClient, ops};
