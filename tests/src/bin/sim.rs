@@ -112,12 +112,15 @@ fn try_all(
 }
 
 fn plant(name: Option<&str>) -> anyhow::Result<()> {
-    use store_adapter::fault::{Fault, plant};
+    use store_adapter::fault::{Fault, Flaw, plant, plant_flaw};
 
     let Some(name) = name else { return Ok(()) };
     let named = |fault: &&Fault| format!("{fault:?}") == name;
     let fault = Fault::ALL.iter().find(named).copied();
-    anyhow::ensure!(fault.is_some(), "one of {:?}", Fault::ALL);
+    let flaw = Flaw::ALL.iter().find(|flaw| format!("{flaw:?}") == name);
+    let is_known = fault.is_some() || flaw.is_some();
+    anyhow::ensure!(is_known, "one of {:?} or {:?}", Fault::ALL, Flaw::ALL);
     plant(fault);
+    plant_flaw(flaw.copied());
     Ok(())
 }

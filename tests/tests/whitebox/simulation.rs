@@ -87,7 +87,7 @@ fn the_first_seeds_hold_and_repeat_their_events() {
 
 /// Every planted fault is found by a seed: proof that the checkers can fail, one by one.
 mod planted {
-    use store_adapter::fault::{Fault, plant};
+    use store_adapter::fault::{Fault, Flaw, plant, plant_flaw};
 
     use super::{LOG_SEEDS, SEEDS, scenario};
 
@@ -119,6 +119,21 @@ mod planted {
             report.violations.is_empty(),
             "{fault:?} is not what {report}"
         );
+    }
+
+    /// The violation must be the acknowledged record that the log lacks, not an error code.
+    #[test]
+    #[ignore = "stage simulation: takes minutes"]
+    fn reuse_acknowledged() {
+        plant_flaw(Some(Flaw::ReuseAcknowledged));
+        let loses = |seed: &u64| {
+            let violations = scenario::run(*seed).violations;
+            violations.iter().any(|found| found.contains(" and now "))
+        };
+        let found = (0..SEEDS).find(loses);
+        plant_flaw(None);
+        let report = scenario::run(found.expect("no seed loses a record"));
+        assert!(report.violations.is_empty(), "{report}");
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! A client of one transactional id: sessions, each of some transactions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use gateway::api::{ApiRequest, ApiResponse};
@@ -33,6 +33,7 @@ const TRANSACTIONAL: i16 = 0x10;
 /// Codes that end a session: another one has begun, or the transaction timed out.
 const FENCED: [i16; 4] = [47, 48, 49, 90];
 const INVALID_TXN_STATE: i16 = 48;
+const UNKNOWN_PRODUCER_ID: i16 = 59;
 const UNKNOWN_SERVER_ERROR: i16 = -1;
 /// The last epoch that is handed out.
 const EPOCH_LAST: i16 = 32_766;
@@ -40,6 +41,8 @@ const EPOCH_LAST: i16 = 32_766;
 const MEDDLES: u64 = 30;
 /// Steps behind which a client looks at its transaction over HTTP, in a hundred.
 const LOOKS: u64 = 20;
+/// Transactions of version 1 that are aborted with batches unacknowledged, in a hundred.
+const ABANDONS: u64 = 12;
 
 /// One client of one transactional id; others may have the same id.
 #[derive(Clone)]
@@ -66,6 +69,10 @@ struct Session {
     /// Whether it speaks the dialect in which every transaction raises the epoch.
     tv2: bool,
     next: BTreeMap<Place, i32>,
+    /// Partitions whose next sequence number belongs to an aborted batch.
+    reused: BTreeSet<Place>,
+    /// A batch got UNKNOWN_PRODUCER_ID: the client must abort and raise its epoch.
+    must_bump: bool,
     /// First offsets of the open transaction, as they were acknowledged.
     acked: BTreeMap<Place, i64>,
     /// Whether the offset of the group is staged in it.
@@ -158,6 +165,8 @@ impl Transactor {
             producer: (-1, -1),
             tv2: self.client.world.chance(50),
             next: BTreeMap::new(),
+            reused: BTreeSet::new(),
+            must_bump: false,
             acked: BTreeMap::new(),
             offset: false,
             leader: self.client.connect().await,
@@ -202,6 +211,9 @@ impl Transactor {
         (session.acked, session.offset) = (BTreeMap::new(), false);
         let world = &self.client.world;
         world.note(&format!("txn {number} of {:?} begins", session.producer));
+        if !session.tv2 && world.chance(ABANDONS) {
+            return self.abandon(session, number).await;
+        }
         let mut whole = true;
         let batches = world.small(5);
         for _ in 0..batches {
@@ -212,7 +224,7 @@ impl Transactor {
             self.produce(session, number, place).await?;
             self.look(session, session.producer, None).await;
             self.think().await;
-            if world.chance(4) {
+            if session.must_bump || world.chance(4) {
                 whole = false;
                 break;
             }
@@ -232,6 +244,21 @@ impl Transactor {
             12..85 if whole => self.end(session, number, Wish::Commit).await,
             _ => self.end(session, number, Wish::Abort).await,
         }
+    }
+
+    /// Aborts without having seen the responses to its batches, and like librdkafka gives their
+    /// sequence numbers to the next records.
+    async fn abandon(&self, session: &mut Session, number: u32) -> Result<(), Fenced> {
+        let world = &self.client.world;
+        let place = (self.on.id, world.small(self.on.partitions));
+        self.add_partition(session, place).await?;
+        let first = session.next.get(&place).copied().unwrap_or(0);
+        for _ in 0..=world.small(3) {
+            self.produce(session, number, place).await?;
+        }
+        session.next.insert(place, first);
+        session.reused.insert(place);
+        self.end(session, number, Wish::Abort).await
     }
 
     /// Looks at the transaction over HTTP: it is as this client knows, or another has fenced it.
@@ -364,6 +391,10 @@ impl Transactor {
             _ => None,
         };
         let (code, offset) = self.ask("Produce", session, request, answer).await;
+        if code == UNKNOWN_PRODUCER_ID && session.reused.contains(&place) {
+            session.must_bump = true;
+            return Ok(());
+        }
         self.judge("Produce", code)?;
         session.next.insert(place, base + count);
         session.acked.entry(place).or_insert(offset);
@@ -459,7 +490,7 @@ impl Transactor {
         if wish == Wish::Commit {
             self.meddle(session, records).await;
         }
-        if !session.tv2 && world.chance(20) {
+        if session.must_bump || (!session.tv2 && world.chance(20)) {
             // As a producer does that lost track of its sequences (KIP-360).
             let claimed = session.producer;
             let (code, producer) = self.init(session, claimed).await;
@@ -471,6 +502,8 @@ impl Transactor {
             self.ledger.rotated(&self.client, self.id, producer.0);
             session.producer = producer;
             session.next.clear();
+            session.reused.clear();
+            session.must_bump = false;
         }
         Ok(())
     }
