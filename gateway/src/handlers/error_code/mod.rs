@@ -18,7 +18,7 @@ use crate::broker::{NoTopic, TopicError};
 use crate::partition::{AppendError, ReadError, TrimError};
 
 /// Produce, for a sequence number that is reused after an abort. Clients abort and raise their
-/// epoch; OUT_OF_ORDER_SEQUENCE_NUMBER would be fatal to librdkafka and franz-go.
+/// epoch; OUT_OF_ORDER_SEQUENCE_NUMBER would be fatal to librdkafka.
 pub(crate) const SEQUENCE_REUSED: ResponseError = ResponseError::UnknownProducerId;
 
 /// Produce. A code must be one that a client of that version knows, and librdkafka has an action

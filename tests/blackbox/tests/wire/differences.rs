@@ -50,7 +50,8 @@ pub(crate) const KNOWN_DIFFERENCES: &[(&str, &str)] = &[
         "If a batch reuses a sequence number of an aborted batch in a later transaction of the \
          same epoch, it gets UNKNOWN_PRODUCER_ID (59), and the client aborts and raises its \
          epoch. Kafka acknowledges it as a duplicate, which loses its records, or returns \
-         OUT_OF_ORDER_SEQUENCE_NUMBER (45) if the record count differs.",
+         OUT_OF_ORDER_SEQUENCE_NUMBER (45) if the record count differs. If no transaction \
+         includes the partition, the batch is a duplicate; Kafka returns INVALID_TXN_STATE (48).",
     ),
     (
         "recreated-in-a-transaction",

@@ -58,9 +58,10 @@ impl Producer {
 async fn an_aborted_batch_is_a_duplicate_until_a_later_transaction_includes_its_partition() {
     let target = Target::shared();
     let mut producer = Producer::after_abort(&target, "reused").await;
-    assert_eq!(producer.send(1, 2).await, (0, 2));
+    let duplicate = differs(REUSED, (48, -1), (0, 2));
+    assert_eq!(producer.send(1, 2).await, duplicate);
     producer.add(1).await;
-    assert_eq!(producer.send(1, 2).await, (0, 2));
+    assert_eq!(producer.send(1, 2).await, duplicate);
 
     producer.add(0).await;
     for (sequence, count, kafka) in [
@@ -79,9 +80,12 @@ async fn an_aborted_batch_is_a_duplicate_until_a_later_transaction_includes_its_
 
 #[tokio::test]
 async fn a_late_copy_of_an_aborted_batch_does_not_disturb_the_next_transaction() {
+    if skipped_on_kafka() {
+        return;
+    }
     let target = Target::shared();
     let mut producer = Producer::after_abort(&target, "late-copy").await;
-    let rejected = differs(REUSED, (0, 4), (59, -1));
+    let rejected = (59, -1);
     producer.add(0).await;
     assert_eq!(producer.send(3, 1).await, rejected);
     assert_eq!(producer.send(4, 1).await, (0, 6));
