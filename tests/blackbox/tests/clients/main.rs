@@ -1,6 +1,7 @@
 //! Real Kafka clients and frameworks against the built broker. Every test belongs to a stage of
 //! `scripts/test.sh`, which installs the clients.
 
+mod abandoned;
 mod command_clients;
 mod console;
 mod flights;
