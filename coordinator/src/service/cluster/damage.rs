@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use store_adapter::ids::BrokerId;
 use store_adapter::volume::{Volume, VolumeError, VolumePath};
 
+use super::files::failure::Failure;
 use crate::volume::layout;
 
 /// Reports and copies that are kept. Further damage is logged and counted only.
@@ -32,6 +33,8 @@ pub struct DamageLog {
     found: Mutex<BTreeMap<String, Damage>>,
     /// Copies are made one after the other.
     copying: tokio::sync::Mutex<()>,
+    /// The latest write of coordinator state that failed.
+    pub(super) failure: Mutex<Option<Failure>>,
 }
 
 impl DamageLog {

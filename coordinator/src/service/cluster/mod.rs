@@ -223,9 +223,11 @@ impl ClusterNode {
         self.standing.status.subscribe()
     }
 
-    /// Why the volume takes no heartbeat or assignment; `None` while it does, and when it is full.
+    /// Why writes of the heartbeat, the assignment or coordinator state fail; `None` while they
+    /// succeed, and when the volume is full.
     pub fn refused(&self) -> Option<String> {
-        self.standing.failure()
+        let state = || self.block_file.files.failed_write();
+        self.standing.failure().or_else(state)
     }
 
     /// The epoch by which this broker owns a shard, to open it with; `None` when it does not.

@@ -135,7 +135,7 @@ impl Standing {
     }
 }
 
-fn is_full(error: &OwnedError) -> bool {
+pub(super) fn is_full(error: &OwnedError) -> bool {
     use OwnedError::{MaybeApplied, NotApplied};
     matches!(
         error,

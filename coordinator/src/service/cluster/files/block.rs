@@ -20,8 +20,12 @@ pub struct VolumeBlockFile {
 impl VolumeBlockFile {
     async fn load(&self) -> Result<IdBlockFile, OwnedError> {
         let path = Place::ProducerIds(self.files.broker).path();
-        let found = self.files.read(&self.claim, &path).await?;
-        Ok(found.unwrap_or_default())
+        let found = self.files.read(&self.claim, &path).await;
+        if let Err(error) = &found {
+            // Every reservation begins with this read, which syncs the file.
+            self.files.note_write(&path, &Err(error.clone()));
+        }
+        Ok(found?.unwrap_or_default())
     }
 
     async fn store(&self, next_block: i64) -> Result<(), OwnedError> {
@@ -41,7 +45,9 @@ impl VolumeBlockFile {
             next_block,
             extra: old.extra,
         };
-        self.files.replace(&self.claim, &path, &next).await
+        let replaced = self.files.replace(&self.claim, &path, &next).await;
+        self.files.note_write(&path, &replaced);
+        replaced
     }
 }
 

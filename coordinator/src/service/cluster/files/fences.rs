@@ -108,10 +108,9 @@ impl FenceFiles for VolumeFenceFiles {
 
     fn replace<'a>(&'a self, file: &'a FencesFile) -> BoxFuture<'a, Result<(), FenceFileError>> {
         Box::pin(async move {
-            let replaced = self
-                .files
-                .replace(&self.claim, &self.own_path(), file)
-                .await;
+            let path = self.own_path();
+            let replaced = self.files.replace(&self.claim, &path, file).await;
+            self.files.note_write(&path, &replaced);
             replaced.map_err(fence_error)
         })
     }

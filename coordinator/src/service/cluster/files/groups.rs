@@ -209,6 +209,7 @@ impl GroupFiles for VolumeGroupFiles {
             let (path, _) = self.path_of(&claim, group).await?;
             let bytes = super::encode(&path, &file).map_err(file_error)?;
             let replaced = claim.replace_reusing(&path, bytes).await;
+            self.files.note_write(&path, &replaced);
             replaced.map_err(file_error)
         })
     }

@@ -2,6 +2,7 @@
 //! share: it reads and replaces a file, and quarantines and reports a corrupt one.
 
 pub(super) mod block;
+pub(super) mod failure;
 pub(super) mod fences;
 mod group_names;
 pub(super) mod groups;

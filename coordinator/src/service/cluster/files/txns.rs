@@ -105,6 +105,7 @@ impl SlotFiles for VolumeSlotFiles {
             let claim = self.claimed(slot)?;
             let path = Place::TxnSlot(slot).path();
             let replaced = claim.replace_reusing(&path, text.bytes().clone()).await;
+            self.files.note_write(&path, &replaced);
             replaced.map_err(file_error)
         })
     }

@@ -7,7 +7,13 @@ use std::time::Duration;
 use store_adapter::runtime::BoxFuture;
 use store_adapter::volume::memory::{Step, StepFault, StepHook, StepOutcome};
 
+use super::txns::{Running, ids};
 use super::world::{Site, World};
+use crate::service::fences::FenceFiles;
+use crate::service::groups::GroupFiles;
+use crate::service::producer_ids::BlockFile;
+use crate::slot_hash::fnv1a32;
+use crate::volume::format::{FencesFile, GroupOffsetsFile};
 
 /// Refuses every change while it is told to.
 #[derive(Debug)]
@@ -48,4 +54,87 @@ fn what_a_volume_refuses_is_shown_until_it_takes_it_again() {
     assert!(said(StepFault::Io).is_some());
     // Said by those who watch the space.
     assert_eq!(said(StepFault::NoSpace), None);
+}
+
+/// Rejects every change in one directory while it is told to.
+#[derive(Debug)]
+struct ReadOnlyDirectory(AtomicBool, &'static str);
+
+impl StepHook for ReadOnlyDirectory {
+    fn before(&self, step: &Step) -> BoxFuture<'static, StepOutcome> {
+        let path = step.to.as_ref().unwrap_or(&step.path).to_string();
+        let rejects = step.op.changes() && path.contains(self.1) && self.0.load(Ordering::Relaxed);
+        Box::pin(std::future::ready(if rejects {
+            StepOutcome::Fail(StepFault::ReadOnly)
+        } else {
+            StepOutcome::Proceed
+        }))
+    }
+}
+
+fn error<T>(outcome: Result<T, impl std::fmt::Debug>) -> Option<String> {
+    outcome.err().map(|error| format!("{error:?}"))
+}
+
+#[test]
+fn an_unwritable_directory_of_coordinator_state_is_reported_although_heartbeats_succeed() {
+    for directory in [
+        "txn_state/",
+        "__consumer_offsets/",
+        "producer_ids/",
+        "producer_fences/",
+    ] {
+        let site = Site::new(&World::new(7));
+        let hook = Arc::new(ReadOnlyDirectory(AtomicBool::new(false), directory));
+        let node = site.try_start(0, Arc::clone(&hook) as Arc<dyn StepHook>);
+        let running = Running::serve(&site, &Arc::default(), node.unwrap().unwrap(), 0);
+        assert!(running.ready());
+        let node = running.node.clone();
+        let (slot, epoch) = node.group_slots()[fnv1a32(b"g") as usize % 50];
+        let groups = node.group_files();
+        let claimed = site
+            .world
+            .run(async move { groups.claim(slot, epoch).await });
+        claimed.unwrap().unwrap();
+        // The broker reads its fences before it writes them.
+        let fences = node.fence_files();
+        let read = site.world.run(async move { fences.own().await });
+        read.unwrap().unwrap();
+        let reported_after_writes = |rejects| {
+            hook.0.store(rejects, Ordering::Relaxed);
+            let (block, fences) = (node.block_file(), node.fence_files());
+            let groups = node.group_files();
+            let others = async move {
+                let group = GroupOffsetsFile {
+                    deleted: true,
+                    ..GroupOffsetsFile::default()
+                };
+                [
+                    error(block.reserve(1_000).await),
+                    error(fences.replace(&FencesFile::default()).await),
+                    error(groups.replace(slot, "g", group).await),
+                ]
+            };
+            let others = site.world.run(others).unwrap();
+            let txn = error(running.init(&ids()[0]).unwrap());
+            let errors: Vec<_> = others.into_iter().chain([txn]).flatten().collect();
+            assert_eq!(
+                errors.len(),
+                usize::from(rejects),
+                "{directory}: {errors:?}"
+            );
+            node.refused()
+        };
+        assert_eq!(reported_after_writes(false), None);
+        let reported = reported_after_writes(true).expect(directory);
+        let is_named = reported.contains(directory) && reported.contains("not writable");
+        assert!(is_named, "{reported}");
+        hook.0.store(false, Ordering::Relaxed);
+        site.world.pass(Duration::from_secs(3));
+        assert_eq!(reported_after_writes(false), None);
+        assert!(reported_after_writes(true).is_some());
+        hook.0.store(false, Ordering::Relaxed);
+        site.world.pass(Duration::from_secs(31));
+        assert_eq!(node.refused(), None);
+    }
 }

@@ -1,0 +1,47 @@
+//! The latest failed write of coordinator state, which `/readyz` reports. Heartbeats do not reveal
+//! a single directory that rejects writes.
+
+use std::time::Duration;
+
+use store_adapter::volume::VolumePath;
+use store_adapter::volume::owned::OwnedError;
+
+use super::super::standing::is_full;
+use super::Files;
+
+/// How long a failure is reported if nothing writes its file again.
+const REPORTED_FOR: Duration = Duration::from_secs(30);
+
+#[derive(Debug)]
+pub(in crate::service::cluster) struct Failure {
+    path: VolumePath,
+    cause: String,
+    at: Duration,
+}
+
+impl Files {
+    /// Records the outcome of a write. A takeover, corruption and a full disk are reported
+    /// elsewhere.
+    pub(super) fn note_write(&self, path: &VolumePath, outcome: &Result<(), OwnedError>) {
+        let mut latest = self.damage.failure.lock();
+        match outcome {
+            Ok(()) => drop(latest.take_if(|failure| failure.path == *path)),
+            Err(OwnedError::Stale | OwnedError::Damaged { .. }) => {}
+            Err(error) if is_full(error) => {}
+            Err(error) => {
+                *latest = Some(Failure {
+                    path: path.clone(),
+                    cause: error.to_string(),
+                    at: self.clock.monotonic(),
+                });
+            }
+        }
+    }
+
+    /// The file and the cause of a recent failure.
+    pub(in crate::service::cluster) fn failed_write(&self) -> Option<String> {
+        let failure = self.damage.failure.lock();
+        let Failure { path, cause, at } = failure.as_ref()?;
+        (self.clock.monotonic() < *at + REPORTED_FOR).then(|| format!("{path}: {cause}"))
+    }
+}
