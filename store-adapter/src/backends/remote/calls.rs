@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::counts::Counts;
@@ -14,6 +15,10 @@ use crate::store::registry::Registry;
 use crate::store::{Piece, Requests, StoreError};
 
 const CALL_MAX: Duration = Duration::from_secs(20);
+/// How long startup retries transient errors: of attaching, and then of the first claims.
+const STARTUP: Duration = Duration::from_secs(30);
+const RETRY_MIN: Duration = Duration::from_millis(100);
+const RETRY_MAX: Duration = Duration::from_secs(2);
 /// Reads that wait for the engine at a time.
 const READS_MAX: usize = 16;
 
@@ -35,6 +40,8 @@ pub(super) struct Core {
     pub(super) calls: Requests,
     pub(super) counts: OnceLock<Counts>,
     reads: Semaphore,
+    /// Later claims are tried once, because a running broker retries them itself.
+    startup_ends: Mutex<Duration>,
 }
 
 impl Core {
@@ -47,6 +54,7 @@ impl Core {
             calls: Requests::default(),
             counts: OnceLock::new(),
             reads: Semaphore::new(READS_MAX),
+            startup_ends: Mutex::default(),
         }
     }
 
@@ -65,13 +73,16 @@ impl Core {
         F: Future<Output = Result<T, StoreError>> + Send + 'static,
     {
         let (clock, call) = (&self.env.clock, call(Arc::clone(&self.engine)));
+        let is_unlimited =
+            matches!(name, "attach" | "claim" | "sweep") && self.engine.limits_requests();
         let (began, late) = (clock.monotonic(), clock.sleep(CALL_MAX));
-        let (reply, outcome) = oneshot::channel();
+        let (mut reply, outcome) = oneshot::channel();
         let task = async move {
             tokio::select! {
                 biased;
                 outcome = call => drop(reply.send(outcome)),
-                () = late => {}
+                () = late, if !is_unlimited => {}
+                () = reply.closed(), if is_unlimited => {}
             }
         };
         drop(self.env.runtime.spawn("store-call", Box::pin(task)));
@@ -99,12 +110,39 @@ impl Core {
         }
     }
 
+    /// Repeats a call after a transient error, until startup ends.
+    async fn persist<T, F>(&self, call: impl Fn() -> F) -> Result<T, StoreError>
+    where
+        F: Future<Output = Result<T, StoreError>>,
+    {
+        let (clock, mut pause) = (&self.env.clock, RETRY_MIN);
+        loop {
+            let error = match call().await {
+                Err(error) if error == no_response() || self.engine.is_transient(&error) => error,
+                outcome => return outcome,
+            };
+            if clock.monotonic() + pause >= *self.startup_ends.lock() {
+                return Err(error);
+            }
+            tracing::warn!(%error, "failed to open the store; retrying");
+            clock.sleep(pause).await;
+            pause = RETRY_MAX.min(2 * pause);
+        }
+    }
+
     pub(super) async fn attach(&self, id: String) -> Result<(), StoreError> {
-        self.ask(
-            ("attach", |(): &_| 0),
-            |it| async move { it.attach(&id).await },
-        )
-        .await
+        let extend_startup = || *self.startup_ends.lock() = self.env.clock.monotonic() + STARTUP;
+        let attach = || {
+            let id = id.clone();
+            self.ask(
+                ("attach", |(): &_| 0),
+                |it| async move { it.attach(&id).await },
+            )
+        };
+        extend_startup();
+        self.persist(attach).await?;
+        extend_startup();
+        Ok(())
     }
 
     /// It has no time limit, because it loads every shard.
@@ -116,11 +154,8 @@ impl Core {
     }
 
     pub(super) async fn claim(&self, claim: Claim) -> Result<(i64, Logs), StoreError> {
-        self.ask(
-            ("claim", |_: &_| 0),
-            |it| async move { it.claim(claim).await },
-        )
-        .await
+        let call = move |it: Arc<dyn Engine>| async move { it.claim(claim).await };
+        self.persist(|| self.ask(("claim", |_: &_| 0), call)).await
     }
 
     pub(super) async fn commit(&self, round: Arc<Round>) -> Result<(), StoreError> {

@@ -174,6 +174,19 @@ pub trait Engine: Send + Sync + Debug + 'static {
         let _ = claim;
     }
 
+    /// Whether it gives each of its requests a time limit. Then [`Engine::attach`],
+    /// [`Engine::claim`] and [`Engine::sweep`] have none, and may take as long as a shard needs.
+    fn limits_requests(&self) -> bool {
+        false
+    }
+
+    /// Whether an error of [`Engine::attach`] or [`Engine::claim`] may pass by itself, unlike wrong
+    /// credentials. During startup the call is then repeated, with the same arguments.
+    fn is_transient(&self, error: &StoreError) -> bool {
+        let _ = error;
+        false
+    }
+
     /// The least time between two rounds of a shard, unless the second is full.
     fn interval(&self) -> Duration {
         Duration::ZERO
