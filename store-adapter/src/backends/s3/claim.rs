@@ -8,6 +8,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::dir::{CHECKPOINT, CONCURRENCY, Dir, LOG, corrupt};
 use super::format::{Id, Index, Position};
+use super::objects::{CONFLICTS_MAX, in_conflict};
 use super::state::State;
 use crate::remote::Claim;
 use crate::store::StoreError;
@@ -53,6 +54,7 @@ impl Dir {
         while let Some(index) = indexes.try_next().await? {
             self.replay(&mut state, index)?;
         }
+        let mut conflicts = 0;
         while let Some(claim) = claim.filter(|it| it.token != state.position.token) {
             let (owner, token) = ((claim.owner.assignment, claim.owner.instance), claim.token);
             if state.position.owner > owner {
@@ -75,6 +77,12 @@ impl Dir {
                 self.index(LOG, id).await?
             } {
                 self.replay(&mut state, index)?;
+                conflicts = 0;
+            } else {
+                conflicts += 1;
+                if conflicts == CONFLICTS_MAX {
+                    return Err(in_conflict(&self.path(LOG, id)));
+                }
             }
         }
         Ok(state)

@@ -108,7 +108,9 @@ impl S3Config {
             return Err(malformed.into());
         }
         let prefix = Path::from_url_path(prefix).map_err(|_| malformed)?;
-        let mut builder = AmazonS3Builder::new();
+        // `resend` limits and retries requests. The library's 30 s are too few for a checkpoint.
+        let mut builder =
+            AmazonS3Builder::new().with_config(Key::Client(ClientConfigKey::Timeout), "1h");
         for (name, value) in variables {
             let key = name
                 .starts_with("AWS_")
@@ -144,8 +146,7 @@ impl S3Config {
             ));
         }
         let retry = RetryConfig {
-            max_retries: 2,
-            retry_timeout: Duration::from_secs(5),
+            max_retries: 0,
             ..RetryConfig::default()
         };
         let builder = builder.with_bucket_name(bucket).with_retry(retry);

@@ -5,11 +5,13 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use object_store::GetRange;
 use quick_cache::Weighter;
+use tokio::sync::oneshot;
 
 use super::format::{Id, Index, Run, read_run};
-use super::objects::Objects;
+use super::objects::{Objects, PAGE_KEYS};
 use crate::ids::ShardId;
 use crate::remote::Row;
+use crate::runtime::Runtime;
 use crate::store::StoreError;
 
 /// Objects are read and cached in aligned blocks, so that small runs share a request.
@@ -17,7 +19,9 @@ const BLOCK_BYTES: u64 = 1 << 20;
 const CACHE_BYTES: u64 = 128 << 20;
 /// Most indexes fit into this much.
 const INDEX_BYTES: usize = 64 << 10;
-/// Requests that one read, replay or copy has in flight.
+/// A larger index is encoded and decoded on a thread of its own.
+const INLINE_BYTES: usize = 1 << 20;
+/// Requests that one read, replay, copy or deletion has in flight.
 pub(super) const CONCURRENCY: usize = 16;
 
 pub(super) const LOG: &str = "log";
@@ -45,12 +49,17 @@ pub(super) fn cache() -> Cache {
 pub(super) struct Dir {
     pub(super) objects: Arc<dyn Objects>,
     pub(super) cache: Arc<Cache>,
+    pub(super) runtime: Arc<dyn Runtime>,
     pub(super) shard: ShardId,
 }
 
 impl Dir {
+    fn dir(&self, kind: &str) -> String {
+        format!("shard-{}/{kind}", self.shard.0)
+    }
+
     pub(super) fn path(&self, kind: &str, id: Id) -> String {
-        format!("shard-{}/{kind}/{}", self.shard.0, id.name())
+        format!("{}/{}", self.dir(kind), id.name())
     }
 
     /// Of a round or a segment.
@@ -67,13 +76,52 @@ impl Dir {
         self.objects.create(self.path(kind, id), bytes).await
     }
 
+    /// Creates a segment or a checkpoint.
+    pub(super) async fn store(&self, kind: &str, id: Id, bytes: Bytes) -> Result<(), StoreError> {
+        self.objects.store(self.path(kind, id), bytes).await
+    }
+
+    pub(super) async fn delete(
+        &self,
+        ids: &[Id],
+        path: impl Fn(Id) -> String,
+    ) -> Result<(), StoreError> {
+        for page in ids.chunks(PAGE_KEYS) {
+            let names = page.iter().copied().map(&path).collect();
+            self.objects.delete(names).await?;
+        }
+        Ok(())
+    }
+
     pub(super) async fn list(&self, kind: &str, after: Option<Id>) -> Result<Vec<Id>, StoreError> {
-        let dir = format!("shard-{}/{kind}", self.shard.0);
-        let names = self
-            .objects
-            .list(dir, after.map(Id::name).unwrap_or_default())
-            .await?;
-        Ok(names.iter().filter_map(|name| Id::parse(name)).collect())
+        let after = after.map(Id::name).unwrap_or_default();
+        Ok(ids(&self.objects.list_all(&self.dir(kind), &after).await?))
+    }
+
+    /// One page of a directory, and the token of the next.
+    pub(super) async fn page(
+        &self,
+        kind: &str,
+        token: Option<String>,
+    ) -> Result<(Vec<Id>, Option<String>), StoreError> {
+        let page = self.objects.list(self.dir(kind), String::new(), token);
+        page.await.map(|page| (ids(&page.names), page.next))
+    }
+
+    /// Works on an index of about `len` bytes without blocking an async worker for long.
+    pub(super) async fn compute<T: Send + 'static>(
+        &self,
+        len: usize,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, StoreError> {
+        if len <= INLINE_BYTES {
+            return Ok(work());
+        }
+        let (reply, outcome) = oneshot::channel();
+        let task = async move { drop(reply.send(work())) };
+        drop(self.runtime.spawn_io("s3-index", Box::pin(task)));
+        let failed = |_| StoreError::Unavailable("S3: failed to process an index".to_owned());
+        outcome.await.map_err(failed)
     }
 
     /// The sequence number of the last claim or round, which is at least `known`.
@@ -96,9 +144,12 @@ impl Dir {
         {
             end = get(len).await?;
         }
+        let Some(end) = end else {
+            return Ok(None);
+        };
+        let index = self.compute(end.len(), move || Index::read(&end)).await?;
         let corrupt = || corrupt(self.path(kind, id), "its index is corrupt");
-        end.map(|end| Index::read(&end).ok_or_else(corrupt))
-            .transpose()
+        index.map(Some).ok_or_else(corrupt)
     }
 
     pub(super) async fn rows(&self, run: Run) -> Result<Vec<Row>, StoreError> {
@@ -137,6 +188,10 @@ impl Dir {
             )
         })
     }
+}
+
+fn ids(names: &[String]) -> Vec<Id> {
+    names.iter().filter_map(|name| Id::parse(name)).collect()
 }
 
 pub(super) fn corrupt(path: String, why: &str) -> StoreError {

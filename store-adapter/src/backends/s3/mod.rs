@@ -1,13 +1,16 @@
 //! The S3 store: an [`Engine`] whose rounds are objects, fenced by conditional PUT.
 //!
 //! `format` has the objects, and `state` the map of them that memory holds. `claim` loads it,
-//! `shard` commits and reads, and `sweep` frees space.
+//! `shard` commits and reads, and `sweep` deletes what `garbage` allows. `objects` has the
+//! requests, and `resend` their time limits and retries.
 
 mod claim;
 mod config;
 mod dir;
 mod format;
+mod garbage;
 mod objects;
+mod resend;
 mod shard;
 mod state;
 mod sweep;
@@ -18,6 +21,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::TryFutureExt as _;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
@@ -25,6 +29,7 @@ pub use self::config::S3Config;
 use self::dir::{Cache, Dir};
 use self::format::{FORMAT, Identity};
 use self::objects::{Bucket, Objects};
+use self::resend::Sender;
 use self::shard::Shard;
 use crate::ids::ShardId;
 use crate::remote::{Claim, Engine, Logs, Round, Row, Span, check_identity, not_found};
@@ -56,7 +61,11 @@ impl S3 {
     /// See [`crate::server::Server::store`].
     pub fn new(env: Env, config: &S3Config, must_exist: bool) -> Result<Self, StoreError> {
         let requests = Arc::default();
-        let bucket = Bucket::new(config, Arc::clone(&env.clock), Arc::clone(&requests))?;
+        let sender = Sender {
+            env: env.clone(),
+            requests: Arc::clone(&requests),
+        };
+        let bucket = Bucket::new(config, sender)?;
         Ok(Self {
             must_exist,
             requests,
@@ -91,6 +100,7 @@ impl S3 {
         let dir = Dir {
             objects,
             cache,
+            runtime: Arc::clone(&self.env.runtime),
             shard,
         };
         let state = dir.load(claim).await?;
@@ -126,19 +136,28 @@ impl S3 {
 
     /// Tries every kind of request that the store needs.
     async fn probe(&self) -> Result<(), StoreError> {
-        let name = format!("probe/{}", self.env.uuid());
-        let create = || self.objects.create(name.clone(), "probe".into());
-        create().await?;
-        let is_overwritten = create().await?;
-        self.objects.list("probe".to_owned(), String::new()).await?;
-        self.objects.delete(vec![name.clone()]).await?;
-        if is_overwritten {
-            return Err(StoreError::Offline(format!(
-                "{} ignores conditional PUT (If-None-Match), which fencing needs",
-                self.config
-            )));
-        }
-        Ok(())
+        let id = self.env.uuid().to_string();
+        let name = format!("probe/{id}");
+        self.objects.store(name.clone(), "probe".into()).await?;
+        let is_overwritten = self.objects.create(name.clone(), "probe".into()).await?;
+        let is_listed = self.objects.list_all("probe", "").await?.contains(&id);
+        self.objects.delete(vec![name]).await?;
+        let flaw = if is_overwritten {
+            "ignores conditional PUT (If-None-Match), which fencing needs"
+        } else if !is_listed {
+            "does not list an object that it has just stored; recovery needs consistent listings"
+        } else {
+            return Ok(());
+        };
+        Err(StoreError::Offline(format!("{} {flaw}", self.config)))
+    }
+}
+
+/// Once a shard is open, even a request that the server rejects is tried again later.
+fn retriable(error: StoreError) -> StoreError {
+    match error {
+        StoreError::Offline(why) => StoreError::Unavailable(why),
+        error => error,
     }
 }
 
@@ -187,11 +206,11 @@ impl Engine for S3 {
     }
 
     fn fetch(&self, span: Span) -> StoreFuture<'_, Vec<Row>> {
-        Box::pin(async move { self.shard(span.shard)?.fetch(span).await })
+        Box::pin(async move { self.shard(span.shard)?.fetch(span).await }.map_err(retriable))
     }
 
     fn sweep(&self, shard: ShardId) -> StoreFuture<'_, bool> {
-        Box::pin(async move {
+        let sweep = async move {
             let (shard, now) = (self.shard(shard)?, self.env.clock.monotonic());
             shard.failure.lock().clone().map_or(Ok(()), Err)?;
             let is_due = now >= *self.next_probe.lock();
@@ -203,7 +222,16 @@ impl Engine for S3 {
             }
             let _place = self.sweeps.acquire().await;
             shard.sweep().await
-        })
+        };
+        Box::pin(sweep.map_err(retriable))
+    }
+
+    fn limits_requests(&self) -> bool {
+        true
+    }
+
+    fn is_transient(&self, error: &StoreError) -> bool {
+        matches!(error, StoreError::Unavailable(_))
     }
 
     fn interval(&self) -> Duration {

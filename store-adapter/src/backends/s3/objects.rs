@@ -1,18 +1,39 @@
 //! The requests that the store makes, and their implementation with `object_store`.
 
-use std::error::Error as _;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use object_store::aws::AmazonS3;
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
+use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
 use object_store::path::Path;
-use object_store::{Error, GetOptions, GetRange, ObjectStore as _, PutMode};
+use object_store::{Error, GetOptions, GetRange, ObjectStore as _, ObjectStoreExt as _, PutMode};
 
 use super::S3Config;
-use crate::runtime::Clock;
-use crate::store::{Requests, StoreError, StoreFuture};
+use super::dir::CONCURRENCY;
+use super::resend::{BYTES_PER_SECOND, Sender, cause};
+use crate::store::{StoreError, StoreFuture};
+
+/// The most keys that S3 lists or deletes in one request.
+pub(super) const PAGE_KEYS: usize = 1000;
+/// Such a request gets as much time as an upload of this size.
+const PAGE_SIZE: u64 = 4 * BYTES_PER_SECOND;
+/// How often a name is tried that is neither free nor taken.
+pub(super) const CONFLICTS_MAX: usize = 8;
+/// A server may reject a larger upload by closing the connection, which hides its response. A retry
+/// therefore first checks whether the name is taken.
+const UPLOAD_BYTES: usize = 64 << 10;
+/// So much of the end of an object is compared to recognize it.
+const COMPARED_BYTES: usize = 4096;
+
+/// A part of a listing. It may be empty although more follow.
+#[derive(Debug)]
+pub(super) struct Page {
+    pub(super) names: Vec<String>,
+    /// The token of the next page.
+    pub(super) next: Option<String>,
+}
 
 /// Objects under a prefix. A write that fails may still happen, at any later time.
 pub(super) trait Objects: Send + Sync + fmt::Debug {
@@ -21,37 +42,69 @@ pub(super) trait Objects: Send + Sync + fmt::Debug {
     /// `None` if there is no such object. The range may be longer than the object.
     fn get(&self, name: String, range: GetRange) -> StoreFuture<'_, Option<Bytes>>;
     /// The objects of a directory whose names are greater than `after`, if that is not empty.
-    fn list(&self, dir: String, after: String) -> StoreFuture<'_, Vec<String>>;
+    fn list(&self, dir: String, after: String, token: Option<String>) -> StoreFuture<'_, Page>;
     /// The directories at the top.
     fn dirs(&self) -> StoreFuture<'_, Vec<String>>;
+    /// Takes from one to [`PAGE_KEYS`] names.
     fn delete(&self, names: Vec<String>) -> StoreFuture<'_, ()>;
 }
 
-/// Only the error code of a response is shown: its body may repeat the request's credentials.
-fn cause(error: &Error) -> String {
-    let text = error.to_string();
-    if let Some((code, _)) = text
-        .split_once("<Code>")
-        .and_then(|it| it.1.split_once('<'))
-    {
-        return code
-            .chars()
-            .filter(char::is_ascii_alphanumeric)
-            .take(64)
-            .collect();
+pub(super) fn in_conflict(name: &str) -> StoreError {
+    StoreError::Unavailable(format!(
+        "S3: failed to put {name}: another write of it is in progress"
+    ))
+}
+
+impl dyn Objects {
+    /// All pages of a listing that is known to be short.
+    pub(super) async fn list_all(&self, dir: &str, after: &str) -> Result<Vec<String>, StoreError> {
+        let (mut names, mut token) = (Vec::new(), None);
+        loop {
+            let page = self.list(dir.to_owned(), after.to_owned(), token).await?;
+            names.extend(page.names);
+            token = page.next;
+            if token.is_none() {
+                return Ok(names);
+            }
+        }
     }
-    if let Some((_, status)) = text.split_once("status code: ") {
-        return format!("HTTP {}", status.split(':').next().unwrap_or_default());
+
+    /// Creates an object whose name no other broker uses. An earlier attempt may have stored it, or
+    /// may still be in progress.
+    pub(super) async fn store(&self, name: String, bytes: Bytes) -> Result<(), StoreError> {
+        let end = bytes.slice(bytes.len().saturating_sub(COMPARED_BYTES)..);
+        for _ in 0..CONFLICTS_MAX {
+            if self.create(name.clone(), bytes.clone()).await? {
+                return Ok(());
+            }
+            let range = GetRange::Suffix(COMPARED_BYTES as u64);
+            if let Some(stored) = self.get(name.clone(), range).await? {
+                let foreign = || StoreError::Offline(format!("S3: {name} has other contents"));
+                return (stored == end).then_some(()).ok_or_else(foreign);
+            }
+        }
+        Err(in_conflict(&name))
     }
-    let last = std::iter::successors(error.source(), |&it| it.source()).last();
-    last.map_or(text, ToString::to_string)
+}
+
+fn is_missing(error: &Error) -> bool {
+    matches!(error, Error::NotFound { .. }) && cause(error) != "NoSuchBucket"
+}
+
+fn is_on(builder: &AmazonS3Builder, key: Key) -> bool {
+    let value = builder.get_config_value(&key).unwrap_or_default();
+    ["1", "true", "on", "yes", "y"].contains(&&*value.to_ascii_lowercase())
 }
 
 pub(super) struct Bucket {
     client: AmazonS3,
+    /// Deletes with DeleteObject instead of DeleteObjects, which some servers lack.
+    single: AmazonS3,
+    deletes_singly: AtomicBool,
+    /// A directory bucket cannot start a listing at a key.
+    is_express: bool,
     prefix: Path,
-    clock: Arc<dyn Clock>,
-    requests: Arc<Requests>,
+    sender: Sender,
 }
 
 /// The client would show its credentials.
@@ -64,20 +117,20 @@ impl fmt::Debug for Bucket {
 }
 
 impl Bucket {
-    pub(super) fn new(
-        config: &S3Config,
-        clock: Arc<dyn Clock>,
-        requests: Arc<Requests>,
-    ) -> Result<Self, StoreError> {
+    pub(super) fn new(config: &S3Config, sender: Sender) -> Result<Self, StoreError> {
         // The HTTP client takes the provider of the process, which an embedder may have chosen.
         drop(crate::tls::provider().install_default());
-        let client = config.builder.clone().build();
+        let build = |builder: AmazonS3Builder| {
+            let failed = |error| StoreError::Offline(format!("S3: {}", cause(&error)));
+            builder.build().map_err(failed)
+        };
         Ok(Self {
-            client: client
-                .map_err(|error| StoreError::Offline(format!("S3: {}", cause(&error))))?,
+            client: build(config.builder.clone())?,
+            single: build(config.builder.clone().with_disable_bulk_delete(true))?,
+            deletes_singly: is_on(&config.builder, Key::DisableBulkDelete).into(),
+            is_express: is_on(&config.builder, Key::S3Express),
             prefix: config.prefix.clone(),
-            clock,
-            requests,
+            sender,
         })
     }
 
@@ -88,105 +141,130 @@ impl Bucket {
             .collect()
     }
 
-    /// `request` gives its outcome, and the bytes that it moved.
-    fn counted<'a, T>(
-        &'a self,
-        (operation, name): (&'static str, String),
-        request: impl Future<Output = Result<(T, usize), Error>> + Send + 'a,
-    ) -> StoreFuture<'a, T> {
-        Box::pin(async move {
-            let began = self.clock.monotonic();
-            let outcome = request.await;
-            let bytes = outcome.as_ref().ok().map(|it| it.1 as u64);
-            self.requests.count(
-                operation,
-                self.clock.monotonic().saturating_sub(began),
-                bytes,
-            );
-            outcome.map(|it| it.0).map_err(|error| {
-                let cause = cause(&error);
-                StoreError::Unavailable(format!("S3: failed to {operation} {name}: {cause}"))
-            })
-        })
+    async fn delete_together(&self, names: &[String]) -> Result<(), StoreError> {
+        let request = ("delete", names.first().map_or("", |it| it), PAGE_SIZE);
+        let sent = self.sender.send(request, |limit| async move {
+            let paths: Vec<_> = names.iter().map(|name| Ok(self.path(name))).collect();
+            let deleted = self.client.delete_stream(stream::iter(paths).boxed());
+            limit.on(deleted.try_collect::<Vec<_>>()).await??;
+            Ok(((), 0))
+        });
+        sent.await
+    }
+
+    async fn delete_one(&self, name: String) -> Result<(), StoreError> {
+        let path = &self.path(&name);
+        let sent = self.sender.send(("delete", &name, 0), |limit| async move {
+            match limit.on(self.single.delete(path)).await? {
+                Err(error) if !is_missing(&error) => Err(error.into()),
+                _ => Ok(((), 0)),
+            }
+        });
+        sent.await
     }
 }
 
 impl Objects for Bucket {
     fn create(&self, name: String, bytes: Bytes) -> StoreFuture<'_, bool> {
-        let (path, len) = (self.path(&name), bytes.len());
-        self.counted(("put", name), async move {
-            match self
-                .client
-                .put_opts(&path, bytes.into(), PutMode::Create.into())
-                .await
-            {
-                Err(Error::AlreadyExists { .. }) => Ok((false, 0)),
-                outcome => outcome.map(|_| (true, len)),
-            }
+        Box::pin(async move {
+            let (path, bytes) = (&self.path(&name), &bytes);
+            let request = ("put", &*name, bytes.len() as u64);
+            let is_retry = &AtomicBool::new(false);
+            let sent = self.sender.send(request, |limit| async move {
+                if is_retry.swap(true, Ordering::Relaxed)
+                    && bytes.len() > UPLOAD_BYTES
+                    && limit.on(self.client.head(path)).await?.is_ok()
+                {
+                    return Ok((false, 0));
+                }
+                let (payload, mode) = (bytes.clone().into(), PutMode::Create.into());
+                match limit.on(self.client.put_opts(path, payload, mode)).await? {
+                    Ok(_) => Ok((true, bytes.len())),
+                    Err(Error::AlreadyExists { .. }) => Ok((false, 0)),
+                    Err(error) => Err(error.into()),
+                }
+            });
+            sent.await
         })
     }
 
     fn get(&self, name: String, range: GetRange) -> StoreFuture<'_, Option<Bytes>> {
-        let (path, options) = (self.path(&name), GetOptions::new().with_range(Some(range)));
-        self.counted(("get", name), async move {
-            let response = match self.client.get_opts(&path, options).await {
-                Err(error @ Error::NotFound { .. }) if cause(&error) != "NoSuchBucket" => {
-                    return Ok((None, 0));
+        Box::pin(async move {
+            let (path, range) = (&self.path(&name), &range);
+            // The limit applies to each chunk, so a download may be slow while it makes progress.
+            let sent = self.sender.send(("get", &name, 0), |limit| async move {
+                let options = GetOptions::new().with_range(Some(range.clone()));
+                let response = match limit.on(self.client.get_opts(path, options)).await? {
+                    Err(error) if is_missing(&error) => return Ok((None, 0)),
+                    response => response?,
+                };
+                // A copy of its own size, which pins no buffer of the connection.
+                let len = usize::try_from(response.range.end - response.range.start).unwrap_or(0);
+                let (mut bytes, mut chunks) = (Vec::with_capacity(len), response.into_stream());
+                while let Some(chunk) = limit.on(chunks.try_next()).await?? {
+                    bytes.extend_from_slice(&chunk);
                 }
-                response => response?,
-            };
-            // A copy of its own size, which pins no buffer of the connection.
-            let len = usize::try_from(response.range.end - response.range.start).unwrap_or(0);
-            let (mut bytes, mut chunks) = (Vec::with_capacity(len), response.into_stream());
-            while let Some(chunk) = chunks.try_next().await? {
-                bytes.extend_from_slice(&chunk);
-            }
-            Ok((Some(bytes.into()), len))
+                Ok((Some(Bytes::from(bytes)), len))
+            });
+            sent.await
         })
     }
 
-    fn list(&self, dir: String, after: String) -> StoreFuture<'_, Vec<String>> {
-        let path = self.path(&dir);
-        let all = match &*after {
-            "" => self.client.list(Some(&path)),
-            _ => self
-                .client
-                .list_with_offset(Some(&path), &path.clone().join(after)),
-        };
-        let names = all.map_ok(|it| it.location.filename().unwrap_or_default().to_owned());
-        self.counted(
-            ("list", dir),
-            async move { Ok((names.try_collect().await?, 0)) },
-        )
+    fn list(&self, dir: String, after: String, token: Option<String>) -> StoreFuture<'_, Page> {
+        Box::pin(async move {
+            let prefix = &format!("{}/", self.path(&dir));
+            let has_offset = !after.is_empty() && !self.is_express;
+            let options = &PaginatedListOptions {
+                offset: has_offset.then(|| format!("{prefix}{after}")),
+                page_token: token,
+                ..PaginatedListOptions::default()
+            };
+            let request = ("list", &*dir, PAGE_SIZE);
+            let sent = self.sender.send(request, |limit| async move {
+                let page = self.client.list_paginated(Some(prefix), options.clone());
+                Ok((limit.on(page).await??, 0))
+            });
+            let page = sent.await?;
+            let objects = page.result.objects.iter();
+            let names = objects.filter_map(|it| it.location.filename());
+            Ok(Page {
+                names: names.filter(|it| **it > *after).map(Into::into).collect(),
+                next: page.page_token.filter(|it| !it.is_empty()),
+            })
+        })
     }
 
     fn dirs(&self) -> StoreFuture<'_, Vec<String>> {
-        self.counted(("list", "the shards".to_owned()), async move {
-            let dirs = self
-                .client
-                .list_with_delimiter(Some(&self.prefix))
-                .await?
-                .common_prefixes;
-            Ok((
-                dirs.iter()
-                    .filter_map(Path::filename)
-                    .map(str::to_owned)
-                    .collect(),
-                0,
-            ))
+        Box::pin(async move {
+            let request = ("list", "the shards", PAGE_SIZE);
+            let sent = self.sender.send(request, |limit| async move {
+                let listing = self.client.list_with_delimiter(Some(&self.prefix));
+                Ok((limit.on(listing).await??.common_prefixes, 0))
+            });
+            let dirs = sent.await?;
+            let names = dirs.iter().filter_map(Path::filename);
+            Ok(names.map(str::to_owned).collect())
         })
     }
 
     fn delete(&self, names: Vec<String>) -> StoreFuture<'_, ()> {
-        let paths: Vec<_> = names.iter().map(|name| Ok(self.path(name))).collect();
-        let deleted = self.client.delete_stream(stream::iter(paths).boxed());
-        self.counted(
-            ("delete", names.into_iter().next().unwrap_or_default()),
-            async move {
-                deleted
-                    .try_fold(((), 0), async |nothing, _| Ok(nothing))
-                    .await
-            },
-        )
+        Box::pin(async move {
+            let mut rejection = None;
+            if !self.deletes_singly.load(Ordering::Relaxed) {
+                // Servers that lack the request reject it in many ways.
+                match self.delete_together(&names).await {
+                    Err(StoreError::Offline(why)) => rejection = Some(why),
+                    outcome => return outcome,
+                }
+            }
+            let deletions = stream::iter(names).map(|name| self.delete_one(name));
+            let deletions = deletions.buffer_unordered(CONCURRENCY);
+            deletions.try_collect::<()>().await?;
+            if let Some(error) = rejection {
+                tracing::info!(error, "S3 rejects DeleteObjects; deleting one by one");
+                self.deletes_singly.store(true, Ordering::Relaxed);
+            }
+            Ok(())
+        })
     }
 }

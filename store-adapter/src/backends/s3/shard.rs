@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use super::dir::{CONCURRENCY, Dir, LOG};
 use super::format::{Id, Index, Log, Position, buffer_for, write_runs};
 use super::state::State;
+use super::sweep::Progress;
 use crate::remote::{Round, Row, Span};
 use crate::store::StoreError;
 
@@ -16,7 +17,7 @@ pub(super) struct Shard {
     /// Why the round in flight has failed so far.
     pub(super) failure: Mutex<Option<StoreError>>,
     /// Held during a sweep, which must not take another's new segment for garbage.
-    pub(super) sweeping: tokio::sync::Mutex<()>,
+    pub(super) sweeping: tokio::sync::Mutex<Progress>,
 }
 
 fn encode(round: &Round, id: Id, position: Position) -> (Index, Vec<u8>) {

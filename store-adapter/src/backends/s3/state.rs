@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::mem::take;
 
 use super::format::{Id, Index, Log, Position, Run};
+use super::garbage::Garbage;
 use crate::remote::{Logs, Span};
 
 /// Smaller runs are copied out of their rounds. Larger ones stay there, and are written once.
@@ -27,11 +28,10 @@ pub(super) struct State {
     pub(super) claims: Vec<u64>,
     /// Rounds and segments, with the length of their data.
     objects: BTreeMap<Id, u64>,
-    /// Objects that no checkpoint needs once the next one is stored.
-    pub(super) garbage: Vec<Id>,
+    pub(super) garbage: Garbage,
     counter: u64,
-    /// The sequence number and the length of the last checkpoint whose garbage was deleted.
-    collected: (u64, u64),
+    /// The sequence number and the length of the last checkpoint that this owner has stored.
+    checkpointed: (u64, u64),
     /// Bytes of runs that were dropped since then.
     freed: u64,
     /// Bytes of small runs that wait in rounds.
@@ -157,17 +157,24 @@ impl State {
 
     /// A new owner's first checkpoint is due at once, to delete what its predecessor has left.
     pub(super) fn is_checkpoint_due(&self) -> bool {
-        let (sequence, len) = self.collected;
+        let (sequence, len) = self.checkpointed;
         self.sequence - sequence >= CHECKPOINT_ROUNDS || self.freed >= 8 * len
     }
 
-    /// The bytes that logs need of each object.
-    fn live(&self) -> BTreeMap<Id, u64> {
-        let mut live = BTreeMap::new();
-        for run in self.logs.values().flat_map(|log| &log.runs) {
-            *live.entry(run.object).or_default() += run.len;
-        }
-        live
+    /// The objects, in order, for which `is` holds of the bytes that logs need and of their length.
+    fn objects_where(&self, is: impl Fn(u64, u64) -> bool) -> Vec<Id> {
+        let runs = self.logs.values().flat_map(|log| &log.runs);
+        let mut runs: Vec<(Id, u64)> = runs.map(|run| (run.object, run.len)).collect();
+        runs.sort_unstable();
+        let mut runs = runs.into_iter().peekable();
+        let found = self.objects.iter().filter(|(id, len)| {
+            let mut live = 0;
+            while let Some((object, bytes)) = runs.next_if(|run| run.0 <= **id) {
+                live += if object == **id { bytes } else { 0 };
+            }
+            is(live, **len)
+        });
+        found.map(|(id, _)| *id).collect()
     }
 
     /// What the next segment takes, oldest first: small runs, and runs that keep dead rows alive.
@@ -175,8 +182,8 @@ impl State {
         if self.unpacked < SEGMENT_BYTES && !self.is_checkpoint_due() {
             return Vec::new();
         }
-        let (live, mut wanted) = (self.live(), Vec::new());
-        let is_sparse = |id| live.get(&id).map(|live| 2 * live).as_ref() < self.objects.get(&id);
+        let sparse = self.objects_where(|live, len| live > 0 && 2 * live < len);
+        let (is_sparse, mut wanted) = (|id| sparse.binary_search(&id).is_ok(), Vec::new());
         for log in self.logs.values() {
             let mut indexes = 0..;
             for runs in log.runs.chunk_by(|a, b| is_small(a) && is_small(b)) {
@@ -234,25 +241,29 @@ impl State {
 
     /// The next checkpoint, and the bytes that were freed up to it.
     pub(super) fn checkpoint(&mut self) -> (Id, Index, u64) {
-        let live = self.live();
-        let dead = self.objects.extract_if(.., |id, _| !live.contains_key(id));
-        self.garbage.extend(dead.map(|(id, _)| id));
+        let (id, dead) = (self.next_id(), self.objects_where(|live, _| live == 0));
+        for object in &dead {
+            self.objects.remove(object);
+        }
+        self.garbage.add(dead, id);
         let index = Index {
             position: self.position,
             logs: self.logs.values().cloned().collect(),
             claims: self.claims.clone(),
             objects: self.objects.iter().map(|(id, len)| (*id, *len)).collect(),
         };
-        (self.next_id(), index, self.freed)
+        (id, index, self.freed)
     }
 
-    pub(super) fn has_collected(&self) -> bool {
-        self.collected.1 > 0
-    }
-
-    pub(super) fn note_collected(&mut self, checkpoint: Id, len: u64, freed: u64) {
-        self.collected = (checkpoint.0, len);
+    pub(super) fn note_checkpoint(&mut self, id: Id, len: u64, freed: u64) {
+        self.checkpointed = (id.0, len);
         self.freed -= freed;
-        self.garbage.clear();
+        self.garbage.note_stored(id);
+    }
+
+    /// Whether a listed round or segment is left over from an earlier owner or a late request.
+    pub(super) fn is_orphan(&self, id: Id) -> bool {
+        let is_claim = id.is_round() && self.claims.binary_search(&id.0).is_ok();
+        !is_claim && !self.objects.contains_key(&id) && self.garbage.is_orphan(id)
     }
 }

@@ -3,29 +3,68 @@
 //! A copy changes no record, so a checkpoint may publish it without a round. Only deletion needs
 //! the claim. It is checked after the checkpoint is stored: either the check sees a newer claim,
 //! or that claim's owner will see the checkpoint.
+//!
+//! A sweep deletes at most one page of garbage and lists at most one page in search of orphans. It
+//! keeps its progress when it fails.
 
 use std::collections::BTreeMap;
 
 use futures_util::{StreamExt as _, stream};
 
 use super::dir::{CHECKPOINT, CONCURRENCY, LOG, SEGMENT};
-use super::format::{Id, Index, Run, buffer_for, write_runs};
+use super::format::{Id, Run, buffer_for, write_runs};
+use super::objects::PAGE_KEYS;
 use super::shard::Shard;
 use super::state::Stretch;
 use crate::remote::Row;
 use crate::store::StoreError;
 
+/// So many failed sweeps in a row are reported as an outage.
+const FAILURES_MAX: u32 = 3;
+/// The directories that each owner searches for orphans, once.
+const SEARCHED: [&str; 2] = [LOG, SEGMENT];
+/// About what a run takes in a checkpoint.
+const RUN_JSON_BYTES: usize = 100;
+
+/// What one sweep leaves for the next.
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    /// How many directories have been searched, and the token of the next page of the current one.
+    searched: usize,
+    token: Option<String>,
+    failures: u32,
+}
+
 impl Shard {
-    /// Returns whether there is more to do.
+    /// Returns whether there is more to do. Only repeated failures are errors.
     pub(super) async fn sweep(&self) -> Result<bool, StoreError> {
-        let _turn = self.sweeping.lock().await;
+        let mut progress = self.sweeping.lock().await;
+        let outcome = self.free_space(&mut progress).await;
+        progress.failures = match outcome {
+            Ok(_) => 0,
+            Err(_) => progress.failures.saturating_add(1),
+        };
+        match outcome {
+            Err(error) if progress.failures < FAILURES_MAX => {
+                let shard = self.dir.shard.0;
+                tracing::warn!(shard, %error, "failed to free space; retrying");
+                Ok(false)
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn free_space(&self, progress: &mut Progress) -> Result<bool, StoreError> {
         let plan = self.state.lock().plan_segment();
         let has_packed = !plan.is_empty() && self.pack(&plan).await?;
         let is_due = self.state.lock().is_checkpoint_due();
         if is_due {
             self.checkpoint().await?;
         }
-        Ok(has_packed && self.state.lock().has_more_to_pack())
+        self.confirm().await?;
+        let has_garbage = self.delete_garbage().await?;
+        let is_searching = self.delete_orphans(progress).await?;
+        Ok(has_garbage || is_searching || (has_packed && self.state.lock().has_more_to_pack()))
     }
 
     /// The rows of the runs that are not corrupt, read object by object.
@@ -76,7 +115,7 @@ impl Shard {
         }
         if !data.is_empty() {
             self.state.lock().add_segment(id, data.len() as u64);
-            self.store(SEGMENT, id, data.into()).await?;
+            self.dir.store(SEGMENT, id, data.into()).await?;
         }
         let (mut state, has_packed) = (self.state.lock(), !copies.is_empty());
         for (old, new) in copies {
@@ -85,58 +124,65 @@ impl Shard {
         Ok(has_packed)
     }
 
-    /// No other broker uses the name. A conflict may mean that a first attempt is in progress.
-    async fn store(&self, kind: &str, id: Id, bytes: bytes::Bytes) -> Result<(), StoreError> {
-        let conflict =
-            || StoreError::Unavailable(format!("S3: {} exists", self.dir.path(kind, id)));
-        self.dir
-            .create(kind, id, bytes)
-            .await?
-            .then_some(())
-            .ok_or_else(conflict)
-    }
-
     async fn checkpoint(&self) -> Result<(), StoreError> {
         let (id, index, freed) = self.state.lock().checkpoint();
-        let bytes = index.write(Vec::new());
+        let runs: usize = index.logs.iter().map(|log| log.runs.len()).sum();
+        let write = move || index.write(Vec::new());
+        let bytes = self.dir.compute(runs * RUN_JSON_BYTES, write).await?;
         let len = bytes.len() as u64;
-        self.store(CHECKPOINT, id, bytes).await?;
-        let (mut garbage, has_collected) = {
-            let state = self.state.lock();
-            (state.garbage.clone(), state.has_collected())
+        self.dir.store(CHECKPOINT, id, bytes).await?;
+        self.state.lock().note_checkpoint(id, len, freed);
+        Ok(())
+    }
+
+    /// Checks the claim after a new checkpoint, and deletes the older checkpoints.
+    async fn confirm(&self) -> Result<(), StoreError> {
+        let Some(id) = self.state.lock().garbage.unconfirmed() else {
+            return Ok(());
         };
-        if !has_collected {
-            garbage = self.orphans(id, &index).await?;
-        }
-        let older = self
-            .dir
-            .list(CHECKPOINT, None)
-            .await?
-            .into_iter()
-            .filter(|it| *it < id);
-        let mut names: Vec<_> = garbage
-            .into_iter()
-            .map(|it| self.dir.data_path(it))
-            .collect();
-        names.extend(older.map(|it| self.dir.path(CHECKPOINT, it)));
         // A later object is a newer claim, or a round in flight. Then the next sweep tries again.
         let known = self.state.lock().sequence;
         let last = self.dir.last_sequence(known).await?;
         if last <= self.state.lock().sequence {
-            self.dir.objects.delete(names).await?;
-            self.state.lock().note_collected(id, len, freed);
+            let mut older = self.dir.list(CHECKPOINT, None).await?;
+            older.retain(|it| *it < id);
+            let path = |id| self.dir.path(CHECKPOINT, id);
+            self.dir.delete(&older, path).await?;
+            self.state.lock().garbage.confirm(id);
         }
         Ok(())
     }
 
-    /// Every older object that a checkpoint does not need, including those of earlier owners.
-    async fn orphans(&self, checkpoint: Id, index: &Index) -> Result<Vec<Id>, StoreError> {
-        let mut all = self.dir.list(LOG, None).await?;
-        all.retain(|id| index.claims.binary_search(&id.0).is_err());
-        all.extend(self.dir.list(SEGMENT, None).await?);
-        all.retain(|id| {
-            *id < checkpoint && index.objects.binary_search_by_key(id, |it| it.0).is_err()
-        });
-        Ok(all)
+    /// Returns whether there may be more.
+    async fn delete_garbage(&self) -> Result<bool, StoreError> {
+        let page: Vec<Id> = (self.state.lock().garbage.deletable())
+            .take(PAGE_KEYS)
+            .collect();
+        self.dir.delete(&page, |id| self.dir.data_path(id)).await?;
+        self.state.lock().garbage.note_deleted(&page);
+        Ok(page.len() == PAGE_KEYS)
+    }
+
+    /// Searches the next page. Returns whether another follows.
+    async fn delete_orphans(&self, progress: &mut Progress) -> Result<bool, StoreError> {
+        let may_search = self.state.lock().garbage.has_confirmed();
+        let Some(kind) = SEARCHED.get(progress.searched).filter(|_| may_search) else {
+            return Ok(false);
+        };
+        let page = self.dir.page(kind, progress.token.clone()).await;
+        if matches!(page, Err(StoreError::Offline(_))) {
+            // The token may have expired.
+            progress.token = None;
+        }
+        let (mut orphans, next) = page?;
+        {
+            let state = self.state.lock();
+            orphans.retain(|id| state.is_orphan(*id));
+        }
+        let path = |id| self.dir.path(kind, id);
+        self.dir.delete(&orphans, path).await?;
+        progress.searched += usize::from(next.is_none());
+        progress.token = next;
+        Ok(progress.searched < SEARCHED.len())
     }
 }

@@ -1,6 +1,8 @@
 //! Brokers that take a shard from each other while requests fail, arrive late and overtake each
 //! other. One thread polls them, so a seed repeats its schedule.
 
+mod large;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::Poll;
@@ -11,7 +13,7 @@ use object_store::GetRange;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-use super::objects::Objects;
+use super::objects::{Objects, Page};
 use super::{S3, S3Config};
 use crate::ids::{LogId, OwnerEpoch, ShardId};
 use crate::remote::{Change, Claim, Engine as _, Head, Round, Row, Span};
@@ -28,6 +30,7 @@ struct Stored {
     random: fastrand::Rng,
     has_faults: bool,
     ignores_conditions: bool,
+    lists_nothing: bool,
 }
 
 #[derive(Debug, Default)]
@@ -104,16 +107,16 @@ impl Objects for Server {
         })
     }
 
-    fn list(&self, dir: String, after: String) -> StoreFuture<'_, Vec<String>> {
+    /// Pages are short, so that takeovers and checkpoints fall between them.
+    fn list(&self, dir: String, after: String, token: Option<String>) -> StoreFuture<'_, Page> {
         self.request(move |stored| {
-            let names = stored
-                .objects
-                .keys()
-                .filter_map(|it| it.strip_prefix(&dir)?.get(1..));
-            names
-                .filter(|name| **name > *after)
-                .map(str::to_owned)
-                .collect()
+            let after = token.unwrap_or(after);
+            let names = stored.objects.keys().filter(|_| !stored.lists_nothing);
+            let names = names.filter_map(|it| it.strip_prefix(&dir)?.get(1..));
+            let names = names.filter(|name| **name > *after).take(8);
+            let names: Vec<_> = names.map(str::to_owned).collect();
+            let next = names.get(7).cloned();
+            Page { names, next }
         })
     }
 
@@ -135,7 +138,8 @@ fn config(url: &str) -> Result<S3Config, String> {
 }
 
 fn broker(server: &Arc<Server>) -> S3 {
-    S3::on(Env::real(), &config("s3://bucket").unwrap(), server.clone())
+    let config = config("s3://bucket?endpoint=http://127.0.0.1:1").unwrap();
+    S3::on(Env::real(), &config, server.clone())
 }
 
 fn claim(instance: u64, attempt: u64) -> Claim {
@@ -268,7 +272,7 @@ async fn no_schedule_loses_an_acknowledged_row() {
         server.0.lock().has_faults = false;
         let last = broker(&server);
         let bounds = last.claim(claim(9, 0)).await.unwrap().1[0].0.bounds;
-        last.sweep(SHARD).await.unwrap();
+        while last.sweep(SHARD).await.unwrap() {}
         let rows = last.fetch(span(bounds.start, i64::MAX)).await;
         let rows = rows.unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         let offsets: Vec<i64> = rows.iter().map(|row| row.piece.last).collect();
@@ -296,6 +300,39 @@ async fn a_server_that_ignores_conditional_put_is_rejected_and_left_empty() {
         "{error}"
     );
     assert!(server.0.lock().objects.is_empty());
+}
+
+#[tokio::test]
+async fn a_server_whose_listings_lag_is_rejected() {
+    let server = Arc::new(Server::default());
+    server.0.lock().lists_nothing = true;
+    let error = broker(&server).attach("cluster").await.unwrap_err();
+    assert!(error.to_string().contains("does not list"), "{error}");
+}
+
+#[tokio::test]
+async fn an_object_counts_as_stored_only_with_the_same_contents() {
+    let objects: Arc<dyn Objects> = Arc::new(Server::default());
+    let store = |bytes: &'static str| objects.store("name".to_owned(), bytes.into());
+    store("first").await.unwrap();
+    store("first").await.unwrap();
+    let error = store("second").await.unwrap_err();
+    assert!(error.to_string().contains("other contents"), "{error}");
+}
+
+#[test]
+fn an_object_stays_until_a_checkpoint_without_it_is_confirmed() {
+    use super::format::Id;
+    let mut garbage = super::garbage::Garbage::default();
+    assert!(!garbage.is_orphan(Id(1, 0)));
+    garbage.confirm(Id(5, 1));
+    garbage.add([Id(2, 0)], Id(7, 2));
+    garbage.note_stored(Id(7, 2));
+    assert_eq!(garbage.deletable().count(), 0);
+    let orphans = [1, 2, 6].map(|sequence| garbage.is_orphan(Id(sequence, 0)));
+    assert_eq!(orphans, [true, false, false]);
+    garbage.confirm(Id(7, 2));
+    assert_eq!(garbage.deletable().collect::<Vec<_>>(), [Id(2, 0)]);
 }
 
 #[test]

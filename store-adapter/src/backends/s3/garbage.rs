@@ -1,0 +1,58 @@
+//! Which objects of a shard may be deleted. Pure.
+//!
+//! A checkpoint is *confirmed* if no newer claim existed after it was stored. Every later owner
+//! then starts from it or from a newer one, so an older object that it omits is never needed again.
+
+use std::collections::BTreeMap;
+
+use super::format::Id;
+
+#[derive(Debug, Default)]
+pub(super) struct Garbage {
+    /// Rounds and segments that are not deleted yet, each with the first checkpoint that omits it.
+    dead: BTreeMap<Id, Id>,
+    /// This owner's newest checkpoint that is stored.
+    stored: Option<Id>,
+    confirmed: Option<Id>,
+}
+
+impl Garbage {
+    pub(super) fn add(&mut self, objects: impl IntoIterator<Item = Id>, checkpoint: Id) {
+        self.dead
+            .extend(objects.into_iter().map(|id| (id, checkpoint)));
+    }
+
+    pub(super) fn note_stored(&mut self, checkpoint: Id) {
+        self.stored = Some(checkpoint);
+    }
+
+    pub(super) fn unconfirmed(&self) -> Option<Id> {
+        self.stored.filter(|_| self.stored != self.confirmed)
+    }
+
+    pub(super) fn confirm(&mut self, checkpoint: Id) {
+        self.confirmed = Some(checkpoint);
+    }
+
+    pub(super) fn has_confirmed(&self) -> bool {
+        self.confirmed.is_some()
+    }
+
+    pub(super) fn deletable(&self) -> impl Iterator<Item = Id> {
+        let dead = self.dead.iter();
+        dead.filter(|(_, since)| Some(**since) <= self.confirmed)
+            .map(|(id, _)| *id)
+    }
+
+    pub(super) fn note_deleted(&mut self, objects: &[Id]) {
+        for id in objects {
+            self.dead.remove(id);
+        }
+    }
+
+    /// Whether the confirmed checkpoint omits an object that the shard does not use now. A dead
+    /// object does not count, because that checkpoint may still refer to it.
+    pub(super) fn is_orphan(&self, unused: Id) -> bool {
+        Some(unused) < self.confirmed && !self.dead.contains_key(&unused)
+    }
+}

@@ -1,0 +1,144 @@
+//! Gives each request a time limit, and retries it with backoff.
+//!
+//! A request that still fails ends as `StoreError::Unavailable`. One that the server has rejected,
+//! so that a retry cannot help, ends as `StoreError::Offline`.
+
+use std::error::Error as _;
+use std::sync::Arc;
+use std::time::Duration;
+
+use object_store::Error;
+use object_store::client::HttpError;
+
+use crate::runtime::{Clock, Env};
+use crate::store::{Requests, StoreError};
+
+/// How long each attempt waits for a response. The first two are Amazon's advice against slow
+/// outliers, and the last lets a server through that is always slow.
+const WAIT_SECONDS: [u64; 3] = [2, 4, 20];
+/// The first attempt gets one more second for so many bytes, the second two, and the third three.
+pub(super) const BYTES_PER_SECOND: u64 = 1 << 20;
+const ATTEMPTS_MAX: u32 = 8;
+const PAUSE_MIN_MS: u64 = 50;
+const PAUSE_MAX_MS: u64 = 1000;
+
+fn after<'a>(text: &'a str, start: &str, end: char) -> Option<&'a str> {
+    text.split_once(start)?.1.split(end).next()
+}
+
+/// Only the error code of a response is shown: its body may repeat the request's credentials.
+pub(super) fn cause(error: &Error) -> String {
+    let text = error.to_string();
+    if let Some(code) = after(&text, "<Code>", '<').or_else(|| after(&text, "(code: ", ')')) {
+        let code = code.chars().filter(char::is_ascii_alphanumeric);
+        return code.take(64).collect();
+    }
+    if let Some(status) = after(&text, "status code: ", ':') {
+        return format!("HTTP {status}");
+    }
+    let last = std::iter::successors(error.source(), |&it| it.source()).last();
+    last.map_or(text, ToString::to_string)
+}
+
+/// The library shows a response's status only in the text of its error.
+fn is_transient(error: &Error) -> bool {
+    let (text, cause) = (error.to_string(), cause(error));
+    // These also come with status 200, 400 or 409.
+    let codes = [
+        "InternalError",
+        "OperationAborted",
+        "RequestTimeout",
+        "SlowDown",
+    ];
+    let status = after(&text, "status code: ", ' ').and_then(|it| it.parse::<u16>().ok());
+    let mut sources = std::iter::successors(error.source(), |&it| it.source());
+    codes.contains(&&*cause)
+        || matches!(status, Some(408 | 429 | 500 | 502..))
+        || (sources.any(<dyn std::error::Error>::is::<HttpError>) && !cause.contains("certificate"))
+}
+
+/// The time limit of an attempt.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Limit<'a>(&'a dyn Clock, Duration);
+
+/// An attempt got no response in time.
+#[derive(Debug)]
+pub(super) struct Late;
+
+impl Limit<'_> {
+    /// Dropping a request closes its connection, so the next attempt uses another.
+    pub(super) async fn on<T>(self, step: impl Future<Output = T>) -> Result<T, Late> {
+        tokio::select! {
+            biased;
+            outcome = step => Ok(outcome),
+            () = self.0.sleep(self.1) => Err(Late),
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(super) enum Failure {
+    Late,
+    Error(Box<Error>),
+}
+
+impl From<Late> for Failure {
+    fn from(_: Late) -> Self {
+        Self::Late
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self::Error(Box::new(error))
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Sender {
+    pub(super) env: Env,
+    pub(super) requests: Arc<Requests>,
+}
+
+impl Sender {
+    /// `attempt` returns its outcome and the bytes that it moved. `size` lengthens its limit.
+    pub(super) async fn send<'a, T, F>(
+        &'a self,
+        (operation, name, size): (&'static str, &str, u64),
+        attempt: impl Fn(Limit<'a>) -> F,
+    ) -> Result<T, StoreError>
+    where
+        F: Future<Output = Result<(T, usize), Failure>>,
+    {
+        let clock = &*self.env.clock;
+        let failed = |cause: &str| format!("S3: failed to {operation} {name}: {cause}");
+        let (mut attempts, mut timeouts, mut pause) = (0, 0, PAUSE_MIN_MS);
+        loop {
+            let seconds = WAIT_SECONDS[timeouts] + (timeouts as u64 + 1) * size / BYTES_PER_SECOND;
+            let began = clock.monotonic();
+            let outcome = attempt(Limit(clock, Duration::from_secs(seconds))).await;
+            let bytes = outcome.as_ref().ok().map(|it| it.1 as u64);
+            let time = clock.monotonic().saturating_sub(began);
+            self.requests.count(operation, time, bytes);
+            let why = match outcome {
+                Ok((outcome, _)) => return Ok(outcome),
+                Err(Failure::Late) => {
+                    timeouts += 1;
+                    failed(&format!("no response within {seconds} s"))
+                }
+                Err(Failure::Error(error)) if is_transient(&error) => failed(&cause(&error)),
+                Err(Failure::Error(error)) => {
+                    return Err(StoreError::Offline(failed(&cause(&error))));
+                }
+            };
+            attempts += 1;
+            if attempts == ATTEMPTS_MAX || timeouts == WAIT_SECONDS.len() {
+                return Err(StoreError::Unavailable(why));
+            }
+            tracing::debug!(error = why, "retrying a request");
+            let jittered = pause - self.env.random.next_u64() % (pause / 2);
+            clock.sleep(Duration::from_millis(jittered)).await;
+            pause = PAUSE_MAX_MS.min(2 * pause);
+        }
+    }
+}
