@@ -1,5 +1,7 @@
 //! A TCP proxy in front of a server, which mishandles one request.
 
+pub mod http;
+
 use std::sync::Arc;
 use std::time::Duration;
 

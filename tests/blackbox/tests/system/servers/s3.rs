@@ -1,8 +1,70 @@
 //! A broker on S3.
 
-use blackbox::servers::Product;
+mod faults;
+mod orphans;
+
+use std::time::Duration;
+
+use blackbox::gatewayproc::Gateway;
+use blackbox::servers::proxy::http::{Action, HttpProxy, Request};
+use blackbox::servers::{Product, credentials};
+use blackbox::wallclock::poll_until;
 
 use super::Setup;
+
+/// A broker that reaches MinIO through a proxy.
+struct Proxied {
+    broker: Gateway,
+    _proxy: HttpProxy,
+    setup: Setup,
+}
+
+impl Proxied {
+    fn start(rule: impl FnMut(&Request) -> Action + Send + 'static) -> Self {
+        let setup = Setup::new(Product::Minio);
+        let proxy = HttpProxy::start(setup.server.port(), rule).unwrap();
+        let url = setup.server.url_at(proxy.port, &setup.name);
+        Self {
+            broker: setup.start(&url, credentials()),
+            _proxy: proxy,
+            setup,
+        }
+    }
+
+    #[track_caller]
+    fn eventually(&self, what: &str, condition: impl FnMut() -> bool) {
+        let holds = poll_until(
+            Duration::from_secs(90),
+            Duration::from_millis(50),
+            condition,
+        );
+        assert!(holds, "{what}:\n{}", self.broker.log().unwrap());
+    }
+
+    fn bytes(&self) -> u64 {
+        self.setup.server.bytes(&self.setup.name).unwrap()
+    }
+
+    /// Writes 300 kB to a new topic, and deletes it.
+    fn make_garbage(&self) {
+        self.broker.command("topic create large -p 1", "").unwrap();
+        let record = "x".repeat(300_000) + "\n";
+        self.broker.command("produce large", &record).unwrap();
+        assert!(self.bytes() > 300_000);
+        self.broker.command("topic delete large", "").unwrap();
+    }
+
+    #[track_caller]
+    fn await_free_space(&self) {
+        self.eventually("no space was freed", || self.bytes() < 50_000);
+    }
+
+    #[track_caller]
+    fn assert_no_outage(&self) {
+        let log = self.broker.log().unwrap();
+        assert!(!log.contains("failed to reach the store"), "{log}");
+    }
+}
 
 #[test]
 #[ignore = "stage servers: needs MinIO"]
