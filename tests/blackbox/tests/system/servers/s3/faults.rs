@@ -78,7 +78,7 @@ fn startup_gives_up_on_a_server_that_stays_down() {
 }
 
 #[test]
-#[ignore = "stage servers: needs MinIO"]
+#[ignore = "stage stores: needs MinIO"]
 fn wrong_credentials_and_a_missing_bucket_are_not_retried() {
     let (it, (counted, requests)) = (Setup::new(Product::Minio), counter());
     let proxy = HttpProxy::start(it.server.port(), move |_| {
@@ -148,7 +148,7 @@ fn a_put_that_is_stored_but_reported_as_failed_is_no_outage() {
 }
 
 #[test]
-#[ignore = "stage servers: needs MinIO"]
+#[ignore = "stage stores: needs MinIO"]
 fn a_large_commit_is_found_although_no_upload_gets_a_clear_response() {
     let (counted, uploads) = counter();
     let it = Proxied::start(move |request| {
