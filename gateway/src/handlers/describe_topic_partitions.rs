@@ -198,14 +198,13 @@ fn describe(
         // No replica can be behind, so none is waited for.
         partition.eligible_leader_replicas = Some(Vec::new());
         partition.last_known_elr = Some(Vec::new());
-        match slot.unavailable() {
-            None => (partition.leader_id, partition.leader_epoch) = leader,
-            Some(_) => {
-                partition.error_code = error_code::NO_LEADER.code();
-                partition.leader_id = BrokerId(-1);
-                partition.isr_nodes = Vec::new();
-                partition.offline_replicas = replicas;
-            }
+        if slot.unavailable().is_none() {
+            (partition.leader_id, partition.leader_epoch) = leader;
+        } else {
+            partition.error_code = error_code::NO_LEADER.code();
+            partition.leader_id = BrokerId(-1);
+            partition.isr_nodes = Vec::new();
+            partition.offline_replicas = replicas;
         }
         topic.partitions.push(partition);
     }

@@ -254,14 +254,13 @@ fn describe(routing: &Routing<'_>, hosted: &HostedTopic) -> MetadataResponseTopi
         let replicas = routing.replicas(leader.0);
         partition.replica_nodes.clone_from(&replicas);
         partition.isr_nodes.clone_from(&replicas);
-        match slot.unavailable() {
-            None => (partition.leader_id, partition.leader_epoch) = leader,
-            Some(_) => {
-                partition.error_code = error_code::NO_LEADER.code();
-                partition.leader_id = BrokerId(-1);
-                partition.isr_nodes = Vec::new();
-                partition.offline_replicas = replicas;
-            }
+        if slot.unavailable().is_none() {
+            (partition.leader_id, partition.leader_epoch) = leader;
+        } else {
+            partition.error_code = error_code::NO_LEADER.code();
+            partition.leader_id = BrokerId(-1);
+            partition.isr_nodes = Vec::new();
+            partition.offline_replicas = replicas;
         }
         topic.partitions.push(partition);
     }

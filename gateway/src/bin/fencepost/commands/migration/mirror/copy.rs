@@ -84,7 +84,9 @@ impl Worker<'_> {
             if fetch.has_advanced || fetch.was_attempt {
                 late = self.source.deadline();
             } else if self.source.client.monotonic() > late {
-                copies.iter_mut().for_each(|copy| self.give_up(copy));
+                for copy in &mut copies {
+                    self.give_up(copy);
+                }
             } else {
                 self.source.client.pause(RETRY_PAUSE).await;
             }

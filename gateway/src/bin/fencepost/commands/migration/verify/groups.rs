@@ -144,19 +144,17 @@ impl Resumption {
                 let judged = self
                     .judge(verify.pairing, &mut sides.right, pair, commit)
                     .await;
-                match judged.unwrap_or_else(|why| Some((Level::Unknown, why.to_string()))) {
-                    Some((level, why)) => {
-                        report.add(
-                            level,
-                            subject,
-                            "offsets",
-                            format!("{}-{}: {why}", place.0, place.1),
-                        );
-                    }
-                    None => {
-                        equal += 1;
-                        proven += usize::from(matches!(pair.outcome, Outcome::Equal(_)));
-                    }
+                let judged = judged.unwrap_or_else(|why| Some((Level::Unknown, why.to_string())));
+                if let Some((level, why)) = judged {
+                    report.add(
+                        level,
+                        subject,
+                        "offsets",
+                        format!("{}-{}: {why}", place.0, place.1),
+                    );
+                } else {
+                    equal += 1;
+                    proven += usize::from(matches!(pair.outcome, Outcome::Equal(_)));
                 }
             }
             let partitions = counted(offsets.len(), "partition");
