@@ -13,7 +13,7 @@ use super::piece;
 use crate::ids::{LeaderEpoch, LogId};
 use crate::record::batch::BatchHeader;
 use crate::record::control::EndTxnMarker;
-use crate::remote::{Change, Claim, Head, Logs, Round, Row};
+use crate::remote::{Change, Claim, Head, Logs, RECOVERY_ADVICE, Round, Row};
 use crate::store::{Bounds, Piece, StoreError};
 
 /// The shard, and the two numbers of the owner.
@@ -232,8 +232,10 @@ async fn apply(client: &Session, round: &Round) -> Result<(), StoreError> {
         Some((token, _, true)) if token != round.claim.token => Err(StoreError::Fenced),
         _ => Err(StoreError::Corrupt {
             path: format!("shard {shard}"),
-            why: "PostgreSQL has lost acknowledged writes, for example in a failover or a restore"
-                .to_owned(),
+            why: format!(
+                "PostgreSQL has lost acknowledged writes, for example in a failover or a restore; \
+                 {RECOVERY_ADVICE}"
+            ),
         }),
     }
 }

@@ -110,6 +110,10 @@ impl Core {
         }
     }
 
+    fn extend_startup(&self) {
+        *self.startup_ends.lock() = self.env.clock.monotonic() + STARTUP;
+    }
+
     /// Repeats a call after a transient error, until startup ends.
     async fn persist<T, F>(&self, call: impl Fn() -> F) -> Result<T, StoreError>
     where
@@ -131,7 +135,6 @@ impl Core {
     }
 
     pub(super) async fn attach(&self, id: String) -> Result<(), StoreError> {
-        let extend_startup = || *self.startup_ends.lock() = self.env.clock.monotonic() + STARTUP;
         let attach = || {
             let id = id.clone();
             self.ask(
@@ -139,18 +142,23 @@ impl Core {
                 |it| async move { it.attach(&id).await },
             )
         };
-        extend_startup();
+        self.extend_startup();
         self.persist(attach).await?;
-        extend_startup();
+        self.extend_startup();
         Ok(())
     }
 
     /// It has no time limit, because it loads every shard.
     pub(super) async fn inspect(&self, id: String) -> Result<Vec<(ShardId, Logs)>, StoreError> {
-        let (engine, (reply, outcome)) = (Arc::clone(&self.engine), oneshot::channel());
-        let task = async move { drop(reply.send(engine.inspect(&id).await)) };
-        drop(self.env.runtime.spawn("store-call", Box::pin(task)));
-        outcome.await.map_err(|_| no_response())?
+        let inspect = || {
+            let (engine, id) = (Arc::clone(&self.engine), id.clone());
+            let (reply, outcome) = oneshot::channel();
+            let task = async move { drop(reply.send(engine.inspect(&id).await)) };
+            drop(self.env.runtime.spawn("store-call", Box::pin(task)));
+            async { outcome.await.map_err(|_| no_response())? }
+        };
+        self.extend_startup();
+        self.persist(inspect).await
     }
 
     pub(super) async fn claim(&self, claim: Claim) -> Result<(i64, Logs), StoreError> {

@@ -127,13 +127,16 @@ impl Setup {
             &[],
             "holds no store",
         );
-        let closed = blackbox::process::free_port().unwrap();
-        self.rejects(
-            1,
-            ("data", &self.server.url_at(closed.number(), "x")),
-            &[],
-            "refused",
-        );
+        // On S3 this takes 30 s, and has a test in a long stage.
+        if self.server.product == Product::Postgres {
+            let closed = blackbox::process::free_port().unwrap();
+            self.rejects(
+                1,
+                ("data", &self.server.url_at(closed.number(), "x")),
+                &[],
+                "refused",
+            );
+        }
         self.rejects(
             2,
             ("data", &format!("{}&password=hunter2", self.url)),
