@@ -96,6 +96,10 @@ async fn a_stopped_store_is_checked_dumped_and_exported_and_not_changed() {
     let live = store(&data_dir, &["check", "--live"]);
     assert!(text(&live.stdout).contains("checks no other files"));
     gateway.stop().unwrap();
+    let mut unnamed = Command::new(binary().unwrap());
+    unnamed.args(["store", "check"]).current_dir(&data_dir);
+    let found = unnamed.env("FENCEPOST_LOG_DIRS", &data_dir).output();
+    assert!(text(&found.unwrap().stdout).contains("2 logs"));
     let no_topic = store(&data_dir, &["dump", "--partition", "9"]);
     assert_eq!(no_topic.status.code(), Some(2));
     let other_store = store(&data_dir, &["check", "--store", "memory:"]);

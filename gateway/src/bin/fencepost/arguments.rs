@@ -177,6 +177,11 @@ pub(super) fn environment_settings() -> Settings {
     settings
 }
 
+/// The directory that a flag names, or else the one that a broker would take from the environment.
+pub(super) fn data_dir_or_default(given: Option<PathBuf>) -> PathBuf {
+    given.unwrap_or_else(|| environment_settings().get("log.dirs").value.into())
+}
+
 /// The error for a first argument that is meant as a command but is none. It would be taken for the
 /// name of a configuration file.
 pub(super) fn unknown_command() -> Option<String> {

@@ -12,7 +12,7 @@ mod scratch;
 mod shard;
 
 use std::io::{self, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +26,7 @@ use store_adapter::runtime::Env;
 use store_adapter::volume::{PosixVolume, Volume, VolumeError, block_on};
 use tokio::sync::oneshot;
 
+use crate::arguments::data_dir_or_default;
 use crate::output::Failure;
 use crate::signals::EverySignal;
 use check::Check;
@@ -43,15 +44,9 @@ const REGISTRATION_MAX: u64 = 1 << 20;
 /// Arguments of `fencepost store`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Store {
-    /// Data directory (log.dirs)
-    #[arg(
-        id = "store-dir",
-        long = "data-dir",
-        value_name = "DIR",
-        global = true,
-        default_value = "data"
-    )]
-    data_dir: PathBuf,
+    /// Data directory [default: log.dirs from the environment, or data]
+    #[arg(id = "store-dir", long = "data-dir", value_name = "DIR", global = true)]
+    data_dir: Option<PathBuf>,
     /// URL of the store, if it is on a server: postgres://... or s3://...
     #[arg(id = "store-url", long = "store", value_name = "URL", global = true)]
     url: Option<String>,
@@ -140,25 +135,24 @@ impl Store {
 
     /// Blocks.
     async fn execute(self, env: &Env, scratch: &Scratch) -> Result<String, Failure> {
-        let opened = self.open(env, scratch);
+        let dir = data_dir_or_default(self.data_dir.clone());
+        let opened = self.open(env, &dir, scratch);
         match (self.verb.clone(), &self.url) {
             (Verb::Check(check), _) => check.run(env, &opened.await?).await,
             (Verb::Dump(dump), _) => dump.run(&opened.await?).await,
             (Verb::Export(export), _) => export.run(&opened.await?).await,
-            (Verb::Recover(recover), Some(url)) if !self.live => {
-                recover.run(env, &self.data_dir, url).await
-            }
+            (Verb::Recover(recover), Some(url)) if !self.live => recover.run(env, &dir, url).await,
             (Verb::Recover(_), _) => Err(Failure::Usage(
                 "recover needs --store URL, and does not take --live".to_owned(),
             )),
         }
     }
 
-    async fn open(&self, env: &Env, scratch: &Scratch) -> Result<Opened, Failure> {
-        let volume = PosixVolume::existing(&self.data_dir);
+    async fn open(&self, env: &Env, dir: &Path, scratch: &Scratch) -> Result<Opened, Failure> {
+        let volume = PosixVolume::existing(dir);
         let volume: Arc<dyn Volume> = Arc::new(volume.map_err(|error| failed(&error))?);
         let found = layouts(&volume).await.map_err(|error| failed(&error))?;
-        let dir = self.data_dir.display();
+        let dir = dir.display();
         if found.is_empty() && self.url.is_none() {
             return Err(Failure::Refused(format!(
                 "no store found in {dir}; if its records are on a server, pass --store URL"

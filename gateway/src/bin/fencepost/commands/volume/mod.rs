@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use store_adapter::volume::PosixVolume;
 
 use super::health::{Checked, State};
-use crate::arguments::environment_settings;
+use crate::arguments::data_dir_or_default;
 use crate::output::{Failure, Format, help, render};
 
 /// Arguments of `fencepost volume`.
@@ -48,8 +48,7 @@ impl VolumeCommand {
         }
         let failed =
             |error: store_adapter::volume::VolumeError| Failure::Refused(error.to_string());
-        let own_data_dir = || environment_settings().get("log.dirs").value.into();
-        let data_dir = check.data_dir.unwrap_or_else(own_data_dir);
+        let data_dir = data_dir_or_default(check.data_dir);
         let dirs = [&data_dir, check.other_mount.as_ref().unwrap_or(&data_dir)];
         let [own, other] = dirs.map(PosixVolume::existing);
         let mut checks =
