@@ -182,7 +182,7 @@ macro_rules! on {
             use super::Product;
 
             #[tokio::test(flavor = "multi_thread")]
-            #[ignore = "stage stores: needs the server"]
+            #[ignore = "stage servers: needs the server"]
             async fn conforms() {
                 super::conforms($product).await;
             }

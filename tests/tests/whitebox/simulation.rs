@@ -123,7 +123,6 @@ mod planted {
 
     /// The violation must be the acknowledged record that the log lacks, not an error code.
     #[test]
-    #[ignore = "stage simulation: takes minutes"]
     fn reuse_acknowledged() {
         plant_flaw(Some(Flaw::ReuseAcknowledged));
         let loses = |seed: &u64| {
