@@ -35,6 +35,20 @@ pub(crate) struct Search {
 }
 
 impl Search {
+    /// The number of wanted partitions in the cluster, and of those that this broker serves.
+    fn count(&self, app: &App) -> (usize, usize) {
+        let (data, mut all, mut served) = (app.txns.data(), 0, 0);
+        for name in data.topic_names() {
+            let count = data.topic(&name).map_or(0, |it| it.partition_count);
+            all += (0..count).filter(|n| self.wants_place(&name, *n)).count();
+            let led = data.led(&name).into_iter();
+            served += led
+                .filter(|it| self.wants_place(&name, it.partition))
+                .count();
+        }
+        (all, served)
+    }
+
     fn wants_place(&self, topic: &str, partition: i32) -> bool {
         self.topic.as_ref().is_none_or(|it| it == topic)
             && self.partition.is_none_or(|it| it == partition)
@@ -59,6 +73,9 @@ pub(crate) struct Part {
     missing_slots: Vec<SlotGapView>,
     /// Partitions with a hanging transaction, including those that are not listed.
     pub(crate) hanging: usize,
+    /// The wanted partitions that the broker serves. Release 48de67d does not send it.
+    #[serde(default)]
+    searched: Option<usize>,
 }
 
 /// Keeps the producers at a last stable offset first, then those that have been silent longest.
@@ -230,6 +247,7 @@ pub(crate) async fn own(app: &App, search: Search) -> Result<Part, Problem> {
             findings,
             missing_slots: gaps.into_iter().map(Into::into).collect(),
             hanging,
+            searched: Some(search.count(app).1),
         }
     })
     .await
@@ -321,6 +339,9 @@ pub(crate) async fn find(app: &App, mut search: Search) -> Result<Findings, Prob
         let parts = ask_groups(app, query, own, &mut missing_brokers).await?;
         search.stagers = Some(parts.into_iter().flatten().collect());
     }
+    // Counted first, so that a topic that is created meanwhile does not seem to be offline.
+    let scope = search.clone();
+    let (wanted, _) = app.beside(move |app| scope.count(app)).await?;
     let others = app.ask_others::<Part>(Query::Stuck(search.clone()));
     let (all, (parts, missing)) = tokio::join!(own(app, search), others);
     missing_brokers.extend(missing);
@@ -328,6 +349,7 @@ pub(crate) async fn find(app: &App, mut search: Search) -> Result<Findings, Prob
     for part in parts {
         all.findings.extend(part.findings);
         all.truncated |= part.truncated;
+        all.searched = all.searched.zip(part.searched).map(|(a, b)| a + b);
         SlotGapView::merge(&mut all.missing_slots, &part.missing_slots);
     }
     all.truncated |= merge(&mut all.findings);
@@ -356,6 +378,7 @@ pub(crate) async fn find(app: &App, mut search: Search) -> Result<Findings, Prob
             truncated: all.truncated,
             missing_slots: all.missing_slots,
             missing_brokers,
+            missing_partitions: all.searched.map_or(0, |it| wanted.saturating_sub(it)),
         }
     })
     .await

@@ -107,4 +107,6 @@ pub(crate) struct Findings {
     pub(crate) missing_slots: Vec<SlotGapView>,
     /// Live brokers that did not respond in time.
     pub(crate) missing_brokers: Vec<i32>,
+    /// Number of partitions that could not be checked, because they or their leader are offline.
+    pub(crate) missing_partitions: usize,
 }

@@ -37,6 +37,9 @@ pub(crate) async fn page(visit: Visit) -> Response {
             .banners {
                 (missing_brokers(&found.missing_brokers))
                 (missing_slots(&found.missing_slots))
+                @if found.missing_partitions > 0 {
+                    p.notice.warn { "Offline partitions not checked: " (found.missing_partitions) }
+                }
                 @if found.truncated { p.notice.warn { "There may be more than are shown here." } }
             }
             @for one in &found.findings { (finding(one)) }
@@ -58,7 +61,7 @@ pub(crate) async fn reconcile(visit: Visit) -> Response {
 pub(super) fn none(found: &Findings) -> Markup {
     let is_whole = found.missing_brokers.is_empty() && found.missing_slots.is_empty();
     html! {
-        @if is_whole && !found.truncated {
+        @if is_whole && found.missing_partitions == 0 && !found.truncated {
             p.notice.good {
                 strong { "No stuck consumers. " }
                 "No transaction has blocked a partition or a group"

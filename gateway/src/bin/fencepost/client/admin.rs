@@ -97,16 +97,11 @@ pub(crate) struct Admin {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Membership {
     cluster_id: String,
-    pub(crate) members: Vec<Member>,
+    members: Vec<Member>,
 }
 
 #[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(crate) struct Member {
-    pub(crate) broker: i32,
-    pub(crate) state: String,
-    pub(crate) shards: Vec<u32>,
-    pub(crate) txn_slots: Vec<u32>,
+struct Member {
     listeners: BTreeMap<String, String>,
 }
 

@@ -61,7 +61,9 @@ fn an_offline_partition_is_not_skipped_silently() {
     let reset = format!("group reset-offsets g --topic t --to-earliest --execute -b {broker}");
     expect_text(1, &reset, &["t-0"]);
     let explain = format!("txn explain --admin {admin}");
-    expect_text(4, &explain, &["incomplete", "offline"]);
+    expect_text(4, &explain, &["incomplete", "offline partitions"]);
+    let page = blackbox::http::get(&admin, "/ui/stuck").unwrap().body;
+    assert!(page.contains("the search is incomplete"), "{page}");
     let delete = format!("group delete-offsets g --topic t --format jsonl -b {broker}");
     assert_eq!(expect(0, &delete).lines().count(), 2);
 }

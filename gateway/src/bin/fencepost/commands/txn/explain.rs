@@ -100,18 +100,15 @@ async fn gap(admin: &Admin, found: &Value) -> Result<Option<String>, Failure> {
     if !found["missingSlots"][0].is_null() || found["truncated"] != false {
         return Ok(Some("see /api/v1/stuck".to_owned()));
     }
-    // The search skips dead brokers, offline partitions and corrupt files without reporting them.
-    for member in admin.cluster().await?.members {
-        if member.state == "dead" && member.shards.len() + member.txn_slots.len() > 0 {
-            let id = member.broker;
-            return Ok(Some(format!("broker {id} is dead, and not yet replaced")));
-        }
+    if let Some(count @ 1..) = found["missingPartitions"].as_u64() {
+        return Ok(Some(format!("offline partitions: {count}")));
     }
+    // The search does not report topics and groups whose files are corrupt.
     let checks = health::ready(&admin.address, admin.patience).await?;
     let mut reasons = checks
         .into_iter()
         .filter_map(|it| Some((it.check, it.reason?)));
-    let hiding = reasons.find(|(check, reason)| check == "files" || reason.contains("are offline"));
+    let hiding = reasons.find(|(check, _)| check == "files");
     Ok(hiding.map(|(check, reason)| format!("{check}: {reason}")))
 }
 
