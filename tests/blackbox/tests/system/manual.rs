@@ -78,7 +78,7 @@ fn the_mechanisms_page_names_tests_that_exist() {
     let page = page("docs/mechanisms.md");
     let cells = page.lines().filter_map(|row| row.strip_suffix("` |"));
     let tests: Vec<&str> = cells.filter_map(|row| row.rsplit(' ').next()).collect();
-    assert_eq!(tests.len(), 8);
+    assert_eq!(tests.len(), 9);
     for test in tests {
         let search = format!("grep -rq --include='*.rs' 'fn {test}(' coordinator tests");
         shell(&repository(), &search);
