@@ -75,7 +75,6 @@ impl Trust {
     /// Skips malformed entries, which system stores may have.
     pub(super) fn new(mut entries: Vec<CertificateDer<'static>>) -> Self {
         entries.retain(|entry| Certificate::parse(entry).is_some());
-        let is_ca = |entry: &[u8]| Certificate::parse(entry).is_some_and(|it| it.is_ca());
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(entries.iter().filter(|it| is_ca(it)).cloned());
         Self { entries, roots }
@@ -124,10 +123,16 @@ impl Trust {
             let all: Vec<&dyn SignatureVerificationAlgorithm> =
                 all.iter().map(|it| it as _).collect();
             let leaf = EndEntityCert::try_from(&readable).map_err(explained)?;
+            // webpki does not check an intermediate's keyUsage.
+            let (chain, others): (Vec<_>, Vec<_>) = chain.iter().cloned().partition(|it| is_ca(it));
+            let mut known = self.entries.iter().chain(&others);
+            let is_issuer = |it: &CertificateDer<'_>| {
+                Certificate::parse(it).is_some_and(|it| it.subject() == parsed.issuer())
+            };
             let path =
-                leaf.verify_for_usage(&all, &self.roots.roots, chain, now, usage, None, None);
+                leaf.verify_for_usage(&all, &self.roots.roots, &chain, now, usage, None, None);
             path.map_err(|error| match error {
-                webpki::Error::UnknownIssuer if self.has_issuer(&parsed) => rejected(NOT_A_CA),
+                webpki::Error::UnknownIssuer if known.any(is_issuer) => rejected(NOT_A_CA),
                 error => explained(error),
             })?;
         }
@@ -140,10 +145,10 @@ impl Trust {
     pub(super) fn has(&self, certificate: &[u8]) -> bool {
         self.entries.iter().any(|entry| **entry == *certificate)
     }
+}
 
-    fn has_issuer(&self, of: &Certificate<'_>) -> bool {
-        self.parsed().any(|entry| entry.subject() == of.issuer())
-    }
+fn is_ca(certificate: &[u8]) -> bool {
+    Certificate::parse(certificate).is_some_and(|it| it.is_ca())
 }
 
 fn check_dates(certificate: &Certificate<'_>, time: UnixTime) -> Result<(), Error> {

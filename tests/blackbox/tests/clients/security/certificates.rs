@@ -47,6 +47,8 @@ const SCRIPT: &str = r#"
     for own in leaf keytool no-signing issued v1; do
         issue by-own-$own admin own-$own $leaf $host
     done
+    issue no-signing no-signing ca $ca -addext keyUsage=digitalSignature
+    issue by-no-signing admin no-signing $leaf
     issue by-client admin client $leaf
     issue sibling own-issued absent-ca $leaf
 

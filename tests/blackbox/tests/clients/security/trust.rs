@@ -33,11 +33,12 @@ const ADMITTED: [&str; 16] = [
     "p521-sha384",
     "p521-sha512",
 ];
-const REJECTED: [&str; 13] = [
+const REJECTED: [&str; 14] = [
     "by-own-leaf",
     "by-own-keytool",
     "by-own-no-signing",
     "by-own-issued",
+    "by-no-signing",
     "by-client",
     "by-v1",
     "v1-by-client",
