@@ -3,7 +3,7 @@
 use std::error::Error as _;
 use std::io;
 use std::sync::LazyLock;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio_postgres::Error;
@@ -52,6 +52,8 @@ pub(super) struct Connector {
     pub(super) env: LazyLock<Env>,
     /// A tool that only reads may also use a standby.
     pub(super) is_broker: AtomicBool,
+    /// The host that granted the last session. It is tried first, because another may hang.
+    last_host: AtomicUsize,
 }
 
 impl Connector {
@@ -60,6 +62,7 @@ impl Connector {
             config,
             env: LazyLock::new(Env::real),
             is_broker: AtomicBool::new(false),
+            last_host: AtomicUsize::new(0),
         }
     }
 
@@ -128,17 +131,21 @@ impl Connector {
         let (config, mut causes, mut is_busy) = (&self.config, Vec::new(), false);
         let is_list = config.hosts.len() > 1;
         let is_strict = config.needs_writes || (is_list && self.is_broker.load(Ordering::SeqCst));
-        let mut attempts: Vec<_> = (config.hosts.iter())
+        let mut attempts: Vec<_> = (config.hosts.iter().enumerate())
             .map(|host| (host, TargetSessionAttrs::ReadWrite))
             .collect();
+        attempts.rotate_left(self.last_host.load(Ordering::Relaxed));
         while !attempts.is_empty() {
             let (host, target) = attempts.remove(0);
-            let (name, mut driver) = host.clone();
+            let (name, mut driver) = host.1.clone();
             driver.target_session_attrs(target);
             let tls = MakeRustlsConnect::new(config.tls.clone());
             let connecting = Box::pin(Session::connect(&self.env, &driver, tls));
             let cause = match self.in_time(connecting).await {
-                Ok(Ok(session)) => return Ok(session),
+                Ok(Ok(session)) => {
+                    self.last_host.store(host.0, Ordering::Relaxed);
+                    return Ok(session);
+                }
                 Ok(Err(error))
                     if is_read_only(&error) && !is_strict && target != TargetSessionAttrs::Any =>
                 {

@@ -108,7 +108,7 @@ fn a_host_that_accepts_connections_but_hangs_is_passed_over() {
     let it = Setup::new(Product::Postgres);
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let hosts = format!("@{},", silent.local_addr().unwrap());
-    let url = it.url.replace('@', &hosts) + "&connect_timeout=1";
+    let url = it.url.replace('@', &hosts);
     let broker = with_topic(&it, &url);
     assert_eq!(broker.command("consume t -e", "").unwrap(), "a\n");
 }
