@@ -73,8 +73,8 @@ impl Core {
         F: Future<Output = Result<T, StoreError>> + Send + 'static,
     {
         let (clock, call) = (&self.env.clock, call(Arc::clone(&self.engine)));
-        let is_unlimited =
-            matches!(name, "attach" | "claim" | "sweep") && self.engine.limits_requests();
+        let is_unlimited = matches!(name, "attach" | "claim" | "commit" | "sweep")
+            && self.engine.limits_requests();
         let (began, late) = (clock.monotonic(), clock.sleep(CALL_MAX));
         let (mut reply, outcome) = oneshot::channel();
         let task = async move {

@@ -174,8 +174,8 @@ pub trait Engine: Send + Sync + Debug + 'static {
         let _ = claim;
     }
 
-    /// Whether it gives each of its requests a time limit. Then [`Engine::attach`],
-    /// [`Engine::claim`] and [`Engine::sweep`] have none, and may take as long as a shard needs.
+    /// Whether it gives each of its requests a time limit. Then only reads have one as a whole, and
+    /// the other calls may take as long as a shard needs.
     fn limits_requests(&self) -> bool {
         false
     }

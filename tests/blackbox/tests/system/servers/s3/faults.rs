@@ -128,6 +128,24 @@ fn a_commit_without_a_response_is_resent_before_clients_get_errors() {
 }
 
 #[test]
+#[ignore = "stage stores: needs MinIO, and waits for a slow response"]
+fn a_commit_gets_the_whole_time_of_its_last_attempt() {
+    let mut attempts = 0;
+    let it = Proxied::start(move |request| {
+        if request.is("PUT", "/log/") && request.body.contains("a-needle") {
+            attempts += 1;
+            if attempts % 3 != 0 {
+                return Action::Ignore;
+            }
+            blackbox::flights::wall::pause(std::time::Duration::from_secs(15));
+        }
+        Action::Forward
+    });
+    produce(&it);
+    assert_stored_once(&it);
+}
+
+#[test]
 #[ignore = "stage servers: needs MinIO"]
 fn a_put_that_is_stored_but_reported_as_failed_is_no_outage() {
     let ((counted, segments), mut seen) = (counter(), BTreeSet::new());
