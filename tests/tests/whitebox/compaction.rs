@@ -257,6 +257,8 @@ type Seen = (i64, Bytes, Option<Bytes>);
 struct Producer {
     next_sequence: i32,
     in_txn: bool,
+    /// Whether the last transaction that it ended was aborted.
+    has_aborted: bool,
     txn_seq: u64,
     /// Its last batch, and where that is.
     last: Option<(BatchSpec, i64)>,
@@ -717,7 +719,10 @@ impl History {
                 assert_eq!(entry.last_marker, before.last_marker, "producer {id}");
             }
             // The same batch again, and one behind a gap.
-            assert_eq!(send(led, &spec.build()).await, Ok((*base, true)));
+            // Only a coordinator can tell whether the copy of an aborted batch is a duplicate.
+            if producer.in_txn || !producer.has_aborted {
+                assert_eq!(send(led, &spec.build()).await, Ok((*base, true)));
+            }
             let gap = BatchSpec {
                 base_sequence: producer.next_sequence + 1,
                 ..spec.clone()
@@ -799,6 +804,7 @@ impl History {
         producer.in_txn = false;
         producer.txn_seq += 1;
         let commit = self.rng.u8(..3) > 0;
+        producer.has_aborted = !commit;
         let marker = marker(*id, producer.txn_seq, commit);
         let at = led.append_marker(marker).outcome().await.unwrap();
         self.markers.insert(at.base_offset);
