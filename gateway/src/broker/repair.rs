@@ -184,7 +184,11 @@ impl Broker {
                 }
                 Err(error) => {
                     let now = self.env.clock.monotonic();
-                    log_not_opened(shard, &error, || told.entry(shard).or_default().is_due(now));
+                    // A store may know why a shard that is still assigned here is fenced.
+                    let known = self.store.check_shard(shard).err();
+                    let known = known.filter(|_| error == StoreError::Fenced);
+                    let cause = known.as_ref().unwrap_or(&error);
+                    log_not_opened(shard, cause, || told.entry(shard).or_default().is_due(now));
                     outcome = outcome.and(Err(error));
                 }
             }

@@ -2,7 +2,7 @@
 //!
 //! The store cannot be changed back, so its contents take precedence. Every step may be repeated.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::sync::Arc;
 
@@ -15,14 +15,17 @@ use uuid::Uuid;
 
 use super::files::Files;
 use super::files::topics::TopicFiles;
-use super::{ClusterNode, PartitionFile, Topic, TopicIndex, audit, topic_limits};
+use super::{
+    ClusterNode, PartitionFile, SharedFiles, StartError, Topic, TopicIndex, audit, topic_limits,
+};
 use crate::machine::producer::Image;
 use crate::machine::producer::id_block::{BROKER_ID_MAX, LOCAL_MAX};
+use crate::machine::txn::TxnState;
 use crate::service::groups::{FoundGroup, GroupFiles as _};
 use crate::service::txns::SlotFiles as _;
 use crate::volume::format::{
     Extra, GROUP_SLOTS, GroupOffsetsFile, IdBlockFile, Manifest, PartitionEntry, ProducerSnapshot,
-    Role, SlotEntry, TxnIndexSnapshot, Writer,
+    Role, SlotEntry, TxnEntryFile, TxnIndexSnapshot, Writer,
 };
 use crate::volume::layout::Place;
 
@@ -50,6 +53,8 @@ pub struct StoreContents {
     ids: BTreeMap<BrokerId, i64>,
     /// The highest epoch and transaction number of each transactional producer.
     sessions: BTreeMap<i64, (i16, u64)>,
+    /// Producers whose last batch in some log has no marker.
+    open: BTreeSet<i64>,
 }
 
 impl StoreContents {
@@ -80,6 +85,26 @@ impl StoreContents {
             let seen = self.sessions.entry(id.0).or_default();
             *seen = (seen.0.max(epoch.0), seen.1.max(txn_seq));
         }
+    }
+
+    /// Adds a producer whose transaction has no marker in some log.
+    pub fn add_open_transaction(&mut self, id: ProducerId) {
+        self.open.insert(id.0);
+    }
+
+    /// Why a transactional id must get a new producer id, if it must.
+    fn conflict(&self, entry: &TxnEntryFile) -> Option<&'static str> {
+        let (epoch, txn_seq) = *self.sessions.get(&entry.pid)?;
+        if epoch > entry.epoch || txn_seq > entry.txn_seq {
+            return Some("the store has later transactions of it");
+        }
+        // Any other marker of this producer would end the open transaction with a wrong outcome.
+        let is_decided = matches!(
+            entry.state,
+            TxnState::PrepareCommit | TxnState::PrepareAbort
+        );
+        let ends_it = (is_decided || !entry.owed.is_empty()) && entry.txn_seq <= txn_seq + 1;
+        (self.open.contains(&entry.pid) && !ends_it).then_some("it has an open transaction")
     }
 
     /// A log that the store lacks starts again at 0.
@@ -153,7 +178,13 @@ pub async fn recover(
     store: &StoreContents,
 ) -> Outcome<Vec<Recovered>> {
     let broker = audit::lowest_broker(volume).await?;
-    let node = audit::start(env, (volume, host), broker, Some(cluster_id)).await?;
+    let node = match audit::start(env, (volume, host), broker, Some(cluster_id)).await {
+        Err(
+            StartError::RunsAlready { broker, host, .. }
+            | StartError::NotAlone { broker, host, .. },
+        ) => return Err(format!("broker {} is running on {host}; stop it", broker.0).into()),
+        node => node?,
+    };
     let mut recovery = Recovery {
         files: node.block_file().files,
         owned: OwnedFiles::new(Arc::clone(volume), Arc::clone(&env.random)),
@@ -194,29 +225,35 @@ impl Recovery<'_> {
                 self.snapshots(node, topic, partition).await?;
             }
         }
-        // Groups come first: once an id is forgotten, nothing would drop its staged offsets.
-        let slots = node.txn_files();
-        let (mut changed, mut stale) = (Vec::new(), Vec::new());
+        let (slots, store) = (node.txn_files(), self.store);
+        let (mut changed, mut forgotten) = (Vec::new(), BTreeSet::new());
         for (slot, epoch) in node.txn_slots() {
-            let (mut file, before) = (slots.claim(slot, epoch).await?, stale.len());
-            stale.extend(file.ids.extract_if(.., |_, entry| {
-                let seen = self.store.sessions.get(&entry.pid);
-                seen.is_some_and(|(epoch, seq)| *epoch > entry.epoch || *seq > entry.txn_seq)
-            }));
-            if stale.len() > before {
+            let (mut file, before) = (slots.claim(slot, epoch).await?, forgotten.len());
+            file.ids.retain(|id, entry| {
+                let Some(why) = store.conflict(entry) else {
+                    return true;
+                };
+                self.note("transactional-id", id, format!("forgotten, because {why}"));
+                forgotten.insert(entry.pid);
+                false
+            });
+            if forgotten.len() > before {
                 changed.push((slot, file));
             }
         }
-        let stale: Vec<String> = stale.into_iter().map(|(id, _)| id).collect();
-        self.groups(node, &stale).await?;
+        // These come first: a repeated recovery would no longer know the forgotten producers.
+        self.groups(node, &forgotten).await?;
+        for entry in SharedFiles(node.volume()).queues().await?.0 {
+            if forgotten.contains(&entry.pid.0) {
+                let path = Place::MarkerQueue(entry.to, entry.pid, entry.epoch).path();
+                self.files.remove_if_there(&path).await?;
+                self.files.volume.sync_dir(&path.parent()).await?;
+            }
+        }
         for (slot, file) in changed {
             let claim = slots.claim_of(slot).ok_or("lost a transaction slot")?;
             let path = Place::TxnSlot(slot).path();
             self.files.replace(&claim, &path, &file).await?;
-        }
-        for id in stale {
-            let what = "forgotten, because the store has later transactions of it";
-            self.note("transactional-id", &id, what.to_owned());
         }
         Ok(())
     }
@@ -230,6 +267,11 @@ impl Recovery<'_> {
             },
             self.store.end(topic.id, partition),
         );
+        let name = format!("{}-{partition}", topic.name);
+        if !self.store.logs.contains_key(&log) {
+            let what = "is not in the store, and starts empty".to_owned();
+            self.note("partition", &name, what);
+        }
         let found = node.read_partition(log).await?;
         let covered = found.producer_state.and_then(|it| it.log_end_offset);
         let known = covered.max(found.manifest.map(|it| it.high_watermark));
@@ -254,11 +296,11 @@ impl Recovery<'_> {
             node.write_partition(log, file).await?;
         }
         let what = format!("ends at offset {end}, but had reached at least {known}");
-        self.note("partition", &format!("{}-{partition}", topic.name), what);
+        self.note("partition", &name, what);
         Ok(())
     }
 
-    async fn groups(&mut self, node: &ClusterNode, stale: &[String]) -> Outcome {
+    async fn groups(&mut self, node: &ClusterNode, forgotten: &BTreeSet<i64>) -> Outcome {
         let files = node.group_files();
         for (slot, epoch) in node.group_slots() {
             files.claim(slot, epoch).await?;
@@ -274,7 +316,7 @@ impl Recovery<'_> {
                 continue;
             };
             let mut file = old.clone();
-            (file.staged).retain(|txn| !stale.contains(&txn.transactional_id));
+            (file.staged).retain(|txn| !forgotten.contains(&txn.producer_id));
             for what in self.rewind(&mut file) {
                 self.note("group", &group, what);
             }

@@ -128,6 +128,17 @@ impl Engine for Postgres {
         Box::pin(self.pool.start().and_then(|()| inspected))
     }
 
+    fn last_round(&self, shard: ShardId) -> StoreFuture<'_, i64> {
+        let work = async move |it: &mut Session| {
+            let (sql, shard) = (
+                "SELECT round FROM shards WHERE shard = $1",
+                i64::from(shard.0),
+            );
+            Ok(it.query_one(sql, &[&shard]).await.map_err(failed)?.get(0))
+        };
+        Box::pin(self.pool.with(Purpose::Read, work))
+    }
+
     fn claim(&self, claim: Claim) -> StoreFuture<'_, (i64, Logs)> {
         let work = async move |it: &mut Session| rounds::claim(it, claim).await;
         Box::pin(self.pool.with(Purpose::Write, work))

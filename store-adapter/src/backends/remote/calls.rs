@@ -161,6 +161,11 @@ impl Core {
         self.persist(inspect).await
     }
 
+    pub(super) async fn last_round(&self, shard: ShardId) -> Result<i64, StoreError> {
+        let call = |it: Arc<dyn Engine>| async move { it.last_round(shard).await };
+        self.ask(("inspect", |_: &_| 0), call).await
+    }
+
     pub(super) async fn claim(&self, claim: Claim) -> Result<(i64, Logs), StoreError> {
         let call = move |it: Arc<dyn Engine>| async move { it.claim(claim).await };
         self.persist(|| self.ask(("claim", |_: &_| 0), call)).await

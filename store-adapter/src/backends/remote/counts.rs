@@ -61,11 +61,12 @@ impl Count {
         };
         Some(format!(
             "{what}: the store ends at commit {stored}, and the data directory at commit \
-             {counted}; {RECOVERY_ADVICE}"
+             {counted}"
         ))
     }
 }
 
+type Files = BTreeMap<OwnerEpoch, VolumePath>;
 type Reply = oneshot::Sender<Result<(), StoreError>>;
 /// A commit's number, or `None` when the shard closes.
 type Update = (Option<i64>, Reply);
@@ -83,19 +84,38 @@ fn root() -> VolumePath {
     VolumePath::root().join("__store").join("commits")
 }
 
+fn dir(shard: ShardId) -> VolumePath {
+    root().join(&format!("shard-{}", shard.0))
+}
+
+async fn shards(volume: &dyn Volume) -> Result<Vec<ShardId>, StoreError> {
+    let dirs = match volume.list(&root()).await {
+        Err(error) if error.is_not_found() => return Ok(Vec::new()),
+        dirs => dirs.map_err(|error| volume_error(&error))?.into_iter(),
+    };
+    let numbers = dirs.filter_map(|it| it.name.strip_prefix("shard-")?.parse().ok());
+    Ok(numbers.map(ShardId).collect())
+}
+
+async fn files(volume: &dyn Volume, shard: ShardId) -> Result<Files, StoreError> {
+    let names = volume.list(&dir(shard)).await;
+    let names = names.map_err(|error| volume_error(&error))?.into_iter();
+    let files = names.filter_map(|it| {
+        let writer = it.name.strip_suffix(".json")?.parse().ok()?;
+        Some((writer, dir(shard).join(&it.name)))
+    });
+    Ok(files.collect())
+}
+
 /// Forgets the counts, so that brokers accept the store as it is. No broker may run. Awaited in an
 /// I/O task only.
-pub async fn forget_commit_counts(volume: &dyn Volume) -> Result<(), VolumeError> {
-    let shards = match volume.list(&root()).await {
-        Err(error) if error.is_not_found() => return Ok(()),
-        shards => shards?,
-    };
-    for dir in shards.iter().filter(|it| it.is_dir) {
-        let dir = root().join(&dir.name);
-        for file in volume.list(&dir).await? {
-            volume.remove(&dir.join(&file.name)).await?;
+pub async fn forget_commit_counts(volume: &dyn Volume) -> Result<(), StoreError> {
+    let failed = |error| volume_error(&error);
+    for shard in shards(volume).await? {
+        for path in files(volume, shard).await?.values() {
+            volume.remove(path).await.map_err(failed)?;
         }
-        volume.sync_dir(&dir).await?;
+        volume.sync_dir(&dir(shard)).await.map_err(failed)?;
     }
     Ok(())
 }
@@ -112,7 +132,7 @@ impl Counts {
 
     /// Checks the number of the last commit that a claim found, and counts on from there.
     pub(super) async fn open(&self, claim: Claim, stored: i64) -> Result<(), StoreError> {
-        let owned = OwnedFiles::new(Arc::clone(&self.volume), Arc::clone(&self.env.random));
+        let owned = self.owned();
         let ((opened, outcome), (writer, updates)) =
             (oneshot::channel(), mpsc::unbounded_channel());
         let task = async move {
@@ -126,6 +146,42 @@ impl Counts {
         outcome.await.map_err(|_| stopped())??;
         self.writers.lock().insert(claim.shard, writer);
         Ok(())
+    }
+
+    /// Copies the count to the file of an owner that the store has fenced. If that is because the
+    /// volume is outdated, later owners would otherwise take this one for an older release.
+    pub(super) async fn pass_on(&self, claim: Claim) {
+        let owned = self.owned();
+        let task = async move {
+            if let Ok((file, _, Some(count))) = survey(&owned, claim).await {
+                // The next attempt to open the shard repeats it.
+                (file.write_at(0, &[count.encode()]).await).unwrap_or_default();
+            }
+        };
+        (self.env.runtime.spawn_io("commit-count", Box::pin(task))).await;
+    }
+
+    /// The disagreements with these last commits, without a change. Awaited in an I/O task only.
+    pub(super) async fn compare(
+        &self,
+        stored: &BTreeMap<ShardId, i64>,
+    ) -> Result<Vec<(ShardId, String)>, StoreError> {
+        let mut found = Vec::new();
+        for shard in shards(&*self.volume).await? {
+            let files = files(&*self.volume, shard).await?;
+            let last = stored.get(&shard).copied().unwrap_or(0);
+            let why = match newest(&self.owned(), shard, &files).await {
+                Ok(count) => count.and_then(|it| it.1.disagreement(last)),
+                Err(error @ StoreError::Corrupt { .. }) => Some(error.to_string()),
+                Err(error) => return Err(error),
+            };
+            found.extend(why.map(|why| (shard, why)));
+        }
+        Ok(found)
+    }
+
+    fn owned(&self) -> OwnedFiles {
+        OwnedFiles::new(Arc::clone(&self.volume), Arc::clone(&self.env.random))
     }
 
     /// Counts a commit that the store has applied. A failure is `Uncertain`, so that the commit is
@@ -200,31 +256,52 @@ async fn read(volume: &dyn Volume, path: &VolumePath) -> Result<Option<Count>, S
     })
 }
 
-/// The newest count. Its limit is lifted if a release that keeps no count may have owned the shard
-/// since.
+/// The newest count and its writer. Its limit is lifted if a release that keeps no count has owned
+/// the shard since.
 async fn newest(
     owned: &OwnedFiles,
-    claim: Claim,
-    files: &BTreeMap<OwnerEpoch, VolumePath>,
-) -> Result<Option<Count>, StoreError> {
+    shard: ShardId,
+    files: &Files,
+) -> Result<Option<(OwnerEpoch, Count)>, StoreError> {
     for (writer, path) in files.iter().rev() {
         let Some(mut count) = read(&**owned.volume(), path).await? else {
             continue;
         };
-        if *writer > claim.owner {
-            return Err(StoreError::Fenced);
-        }
-        let was_last = match owned.present_owner(Area::Shard(claim.shard)).await {
-            Ok(owner) => owner.is_none_or(|it| it.epoch <= *writer),
-            Err(OwnedError::Damaged { .. }) => false,
+        match owned.present_owner(Area::Shard(shard)).await {
+            Ok(owner) if owner.is_none_or(|it| it.epoch <= *writer) => {}
+            Ok(_) | Err(OwnedError::Damaged { .. }) => count.limit = i64::MAX,
             Err(error) => return Err(owned_error(&error)),
-        };
-        if !was_last || claim.owner.assignment - writer.assignment > 1 {
-            count.limit = i64::MAX;
         }
-        return Ok(Some(count));
+        return Ok(Some((*writer, count)));
     }
     Ok(None)
+}
+
+/// Creates the owner's file. Also returns the files of all owners, and the newest count.
+async fn survey(
+    owned: &OwnedFiles,
+    claim: Claim,
+) -> Result<(Arc<dyn VolumeFile>, Files, Option<Count>), StoreError> {
+    let (volume, failed) = (owned.volume(), |error| volume_error(&error));
+    let dir = dir(claim.shard);
+    let own = dir.join(&format!("{}.json", claim.owner));
+    volume.create_dir_all(&dir).await.map_err(failed)?;
+    // First, because only a listing after a create is current.
+    let file = match volume.create_new(&own).await {
+        Err(VolumeError::AlreadyExists { .. }) => volume.open_write(&own).await,
+        file => file,
+    };
+    let (file, files) = (file.map_err(failed)?, files(&**volume, claim.shard).await?);
+    let found = match newest(owned, claim.shard, &files).await? {
+        Some((writer, _)) if writer > claim.owner => return Err(StoreError::Fenced),
+        // Such a release may have owned the shard too briefly to record that.
+        Some((writer, count)) if claim.owner.assignment - writer.assignment > 1 => Some(Count {
+            limit: i64::MAX,
+            ..count
+        }),
+        found => found.map(|it| it.1),
+    };
+    Ok((file, files, found))
 }
 
 /// Replaces the files of earlier owners with this owner's. After a disagreement it gets the old
@@ -235,27 +312,13 @@ async fn take_over(
     stored: i64,
 ) -> Result<Arc<dyn VolumeFile>, StoreError> {
     let (volume, failed) = (owned.volume(), |error| volume_error(&error));
-    let dir = root().join(&format!("shard-{}", claim.shard.0));
-    let own = dir.join(&format!("{}.json", claim.owner));
-    volume.create_dir_all(&dir).await.map_err(failed)?;
-    // First, because only a listing after a create is current.
-    let file = match volume.create_new(&own).await {
-        Err(VolumeError::AlreadyExists { .. }) => volume.open_write(&own).await,
-        file => file,
-    };
-    let (file, names) = (file.map_err(failed)?, volume.list(&dir).await);
-    let files = names.map_err(failed)?.into_iter().filter_map(|it| {
-        let writer = it.name.strip_suffix(".json")?.parse().ok()?;
-        Some((writer, dir.join(&it.name)))
-    });
-    let files = files.collect();
-    let found = newest(owned, claim, &files).await?;
+    let (file, files, found) = survey(owned, claim).await?;
     let rejected = found.and_then(|count| Some((count, count.disagreement(stored)?)));
     let count = rejected.as_ref().map(|it| it.0);
     let count = count.unwrap_or(Count::new(stored, false));
     file.write_at(0, &[count.encode()]).await.map_err(failed)?;
     file.sync_data().await.map_err(failed)?;
-    volume.sync_dir(&dir).await.map_err(failed)?;
+    volume.sync_dir(&dir(claim.shard)).await.map_err(failed)?;
     for (_, path) in files.range(..claim.owner) {
         // One that stays is ignored, and the next owner tries again.
         volume.remove(path).await.unwrap_or_default();
@@ -263,8 +326,8 @@ async fn take_over(
     match rejected {
         None => Ok(file),
         Some((_, why)) => Err(StoreError::Corrupt {
-            path: format!("shard {}", claim.shard.0),
-            why,
+            path: dir(claim.shard).to_string(),
+            why: format!("{why}; {RECOVERY_ADVICE}"),
         }),
     }
 }
@@ -280,14 +343,17 @@ mod tests {
 
     const SHARD: ShardId = ShardId(0);
 
-    async fn open(volume: &Arc<dyn Volume>, owner: &str, stored: i64) -> Result<Counts, String> {
-        let claim = Claim {
+    fn claim(owner: &str) -> Claim {
+        Claim {
             shard: SHARD,
             owner: owner.parse().unwrap(),
             token: Uuid::nil(),
-        };
+        }
+    }
+
+    async fn open(volume: &Arc<dyn Volume>, owner: &str, stored: i64) -> Result<Counts, String> {
         let counts = Counts::new(Env::real(), Arc::clone(volume));
-        let opened = counts.open(claim, stored).await;
+        let opened = counts.open(claim(owner), stored).await;
         opened.map(|()| counts).map_err(|error| error.to_string())
     }
 
@@ -331,6 +397,17 @@ mod tests {
             forget_commit_counts(&*volume).await.unwrap();
             open(&volume, "5.1", stored).await.unwrap();
         }
+    }
+
+    #[tokio::test]
+    async fn an_outdated_volume_is_noticed_when_its_epochs_overtake_the_stores() {
+        let volume = counted(true).await;
+        let counts = Counts::new(Env::real(), Arc::clone(&volume));
+        for fenced in ["2.1", "3.1", "4.1"] {
+            counts.pass_on(claim(fenced)).await;
+        }
+        let error = open(&volume, "5.1", 500).await.unwrap_err();
+        assert!(error.contains("older than the store"), "{error}");
     }
 
     #[tokio::test]

@@ -169,6 +169,14 @@ pub trait Engine: Send + Sync + Debug + 'static {
         ))))
     }
 
+    /// The number of the last round of a shard that [`Engine::inspect`] has returned.
+    fn last_round(&self, shard: ShardId) -> StoreFuture<'_, i64> {
+        let _ = shard;
+        Box::pin(std::future::ready(Err(StoreError::Unsupported(
+            "inspection",
+        ))))
+    }
+
     /// Frees the memory that is held for a claim that has ended.
     fn release(&self, claim: Claim) {
         let _ = claim;

@@ -49,7 +49,7 @@ pub struct RemoteStore {
     core: Arc<Core>,
     shards: Mutex<BTreeMap<ShardId, Arc<Shard>>>,
     /// Why these shards failed to open.
-    corrupt: Mutex<BTreeMap<ShardId, StoreError>>,
+    failures: Mutex<BTreeMap<ShardId, StoreError>>,
     /// Held while a shard is opened or closed.
     opening: Mutex<BTreeMap<ShardId, Arc<tokio::sync::Mutex<()>>>>,
     /// Held during a rewrite, so that nothing else changes the rows that it has read.
@@ -62,7 +62,7 @@ impl RemoteStore {
         Self {
             core: Arc::new(Core::new(env, Arc::new(engine))),
             shards: Mutex::default(),
-            corrupt: Mutex::default(),
+            failures: Mutex::default(),
             opening: Mutex::default(),
             sifting: tokio::sync::Mutex::default(),
         }
@@ -94,11 +94,27 @@ impl RemoteStore {
         Ok(shards)
     }
 
+    /// The shards whose commits disagree with their count on `volume`, each with the reason.
+    /// `stored` are those that [`Self::inspect`] has returned. No broker may run. Awaited in an I/O
+    /// task only.
+    pub async fn disagreements(
+        &self,
+        volume: &Arc<dyn Volume>,
+        stored: &[ShardId],
+    ) -> Result<Vec<(ShardId, String)>, StoreError> {
+        let mut rounds = BTreeMap::new();
+        for shard in stored {
+            rounds.insert(*shard, self.core.last_round(*shard).await?);
+        }
+        let counts = Counts::new(self.core.env.clone(), Arc::clone(volume));
+        counts.compare(&rounds).await
+    }
+
     fn shard(&self, id: ShardId) -> Result<Arc<Shard>, StoreError> {
         let shard = self.shards.lock().get(&id).cloned();
         shard.ok_or_else(|| {
-            let corrupt = self.corrupt.lock().get(&id).cloned();
-            corrupt.unwrap_or_else(|| shard::not_open(id))
+            let cause = self.failures.lock().get(&id).cloned();
+            cause.unwrap_or_else(|| shard::not_open(id))
         })
     }
 
@@ -128,18 +144,38 @@ impl RemoteStore {
             owner,
             token: self.core.env.uuid(),
         };
-        let claimed = self.core.claim(claim).await?;
-        if let Some(counts) = self.core.counts.get() {
-            let counted = counts.open(claim, claimed.0).await;
-            counted.inspect_err(|_| self.core.engine.release(claim))?;
-        }
-        let shard = writer::start(&self.core, claim, claimed);
+        let shard = writer::start(&self.core, claim, self.claim(claim).await?);
         self.shards.lock().insert(id, shard);
+        self.failures.lock().remove(&id);
         Ok(())
     }
 
+    /// Claims a shard, and checks its count of commits.
+    async fn claim(&self, claim: Claim) -> Result<(i64, Logs), StoreError> {
+        let mut claimed = self.core.claim(claim).await;
+        let mut cause = None;
+        match (self.core.counts.get(), &claimed) {
+            (Some(counts), Ok((round, _))) => {
+                let counted = counts.open(claim, *round).await;
+                claimed = (counted.inspect_err(|_| self.core.engine.release(claim))).and(claimed);
+            }
+            (Some(counts), Err(StoreError::Fenced)) => {
+                counts.pass_on(claim).await;
+                cause = Some(StoreError::Offline(format!(
+                    "the shard has had a later owner; if this persists, the data directory is \
+                     older than the store: {RECOVERY_ADVICE}"
+                )));
+            }
+            _ => {}
+        }
+        if let Err(error @ StoreError::Corrupt { .. }) = &claimed {
+            cause = Some(error.clone());
+        }
+        (self.failures.lock()).extend(cause.map(|cause| (claim.shard, cause)));
+        claimed
+    }
+
     async fn forget(&self, id: ShardId) {
-        self.corrupt.lock().remove(&id);
         if let Ok(shard) = self.shard(id) {
             shard.close().await;
             self.shards.lock().remove(&id);
@@ -191,11 +227,7 @@ impl LogStore for RemoteStore {
 
     fn open_shard(&self, shard: ShardId, owner: OwnerEpoch) -> StoreFuture<'_, ShardInfo> {
         Box::pin(async move {
-            self.open(shard, owner).await.inspect_err(|error| {
-                if matches!(error, StoreError::Corrupt { .. }) {
-                    self.corrupt.lock().insert(shard, error.clone());
-                }
-            })?;
+            self.open(shard, owner).await?;
             Ok(ShardInfo {
                 shard,
                 damaged: Vec::new(),
@@ -208,6 +240,7 @@ impl LogStore for RemoteStore {
         Box::pin(async move {
             let _turn = self.turn(shard).await;
             self.forget(shard).await;
+            self.failures.lock().remove(&shard);
             Ok(())
         })
     }

@@ -193,6 +193,10 @@ impl Engine for S3 {
         })
     }
 
+    fn last_round(&self, shard: ShardId) -> StoreFuture<'_, i64> {
+        Box::pin(async move { Ok(self.shard(shard)?.state.lock().position.round) })
+    }
+
     fn claim(&self, claim: Claim) -> StoreFuture<'_, (i64, Logs)> {
         Box::pin(self.load(claim.shard, Some(claim)))
     }

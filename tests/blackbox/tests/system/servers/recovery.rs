@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use blackbox::cluster::Cluster;
 use blackbox::gatewayproc::{Gateway, GatewayOptions};
@@ -9,6 +10,7 @@ use blackbox::http;
 use blackbox::raw::batch::BatchSpec;
 use blackbox::raw::{RawClient, group, ops, txn};
 use blackbox::servers::{Product, credentials};
+use blackbox::wallclock::poll_until;
 use kafka_protocol::messages::OffsetForLeaderEpochRequest;
 use kafka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
@@ -33,11 +35,12 @@ fn read(broker: &Gateway, topic: &str) -> String {
 fn assert_offline(broker: &Gateway, cause: &str) {
     let ready = http::get(&broker.admin_address(), "/readyz?verbose").unwrap();
     assert_eq!(ready.status, 503, "{}", ready.body);
-    let log = broker.log().unwrap();
-    assert!(
-        log.contains(cause) && log.contains("store recover"),
-        "{log}"
-    );
+    let is_logged = || {
+        let log = broker.log().unwrap();
+        log.contains(cause) && log.contains("store recover")
+    };
+    let pace = Duration::from_millis(20);
+    assert!(poll_until(Duration::from_mins(1), pace, is_logged));
     assert!(ready.body.contains(cause), "{}", ready.body);
 }
 
@@ -85,7 +88,7 @@ async fn a_lost_data_directory_is_rebuilt(product: Product) {
     broker.command("topic create t -p 2", "").unwrap();
     broker.command("produce t -p 0 --txn x", "a\n").unwrap();
     let used = leave_open(&broker).await;
-    it.recover(1, "--execute", "stop it first");
+    it.recover(1, "--execute", "running");
     // The store's owner is now higher than that of a new data directory.
     broker.stop().unwrap();
     broker.restart().unwrap();
@@ -143,8 +146,17 @@ async fn a_store_that_went_back_is_offline_until_the_loss_is_accepted(product: P
         let response = ops::produce(&mut client, "t", 0, batch).await.unwrap();
         assert_eq!(response.error_code, 56);
         broker.stop().unwrap();
-        it.recover(0, "", "ends at offset 2, but had reached at least 3");
     }
+    it.recover(0, "", "ends at offset 2, but had reached at least 3");
+    it.recover(0, "", "the store has lost acknowledged writes");
+    let check = format!("store check --store {}", it.url);
+    it.expect(1, &check, &[], "the store has lost acknowledged writes");
+    // As after a crash in another container.
+    let registration = it.dir.path().join("data/__cluster/brokers/kaas-0.json");
+    let mut found: serde_json::Value =
+        serde_json::from_slice(&std::fs::read(&registration).unwrap()).unwrap();
+    (found["host"], found["stopped"]) = ("elsewhere".into(), false.into());
+    std::fs::write(&registration, found.to_string()).unwrap();
     it.recover(0, "--execute", "moved from offset 4 to 2 in t-0");
     broker.restart().unwrap();
     let ready = http::get(&broker.admin_address(), "/readyz?verbose").unwrap();
@@ -257,4 +269,56 @@ async fn a_cluster_is_rebuilt_from_all_its_shards() {
         broker.command(&format!("produce {which}"), "b\n").unwrap();
         assert_eq!(read(broker, &which), "0:a,1:b,");
     }
+}
+
+#[test]
+#[ignore = "stage stores: needs PostgreSQL"]
+fn an_old_backup_of_a_clusters_directory_stays_offline_through_restarts() {
+    let it = Setup::new(Product::Postgres);
+    let options = |_| GatewayOptions {
+        server: Some(it.server.clone()),
+        ..GatewayOptions::default()
+    };
+    let [data, backup] = ["data", "backup"].map(|name| it.dir.path().join(name));
+    let mut cluster = Cluster::start(&data, options).unwrap();
+    let create = "topic create t -p 12";
+    cluster.brokers[0].command(create, "").unwrap();
+    let stop_all = |cluster: &mut Cluster| (0..3).for_each(|id| cluster.stop(id).unwrap());
+    stop_all(&mut cluster);
+    copy(&data, &backup);
+    cluster.heal().unwrap();
+    cluster.roll().unwrap();
+    stop_all(&mut cluster);
+    copy(&backup, &data);
+
+    // Each lone start takes every shard over, and so raises their epochs past the store's.
+    for id in (0..3).cycle().take(15) {
+        let broker = &mut cluster.brokers[id];
+        broker.restart().unwrap();
+        assert_offline(broker, "older than the store");
+        broker.stop().unwrap();
+    }
+}
+
+#[tokio::test]
+#[ignore = "stage stores: needs PostgreSQL"]
+async fn a_later_commit_does_not_end_a_transaction_whose_abort_was_lost() {
+    let it = Setup::new(Product::Postgres);
+    let mut broker = it.broker();
+    broker.command("topic create t -p 1", "").unwrap();
+    leave_open(&broker).await;
+    it.copy_store("data", "standby");
+    let abort = "txn abort --topic t --partition 0 --start-offset 0";
+    broker.command(abort, "").unwrap();
+    broker.command("produce t", "lost\n").unwrap();
+    assert_eq!(read(&broker, "t"), "2:lost,");
+    broker.process().kill().unwrap();
+    it.copy_store("standby", "data");
+
+    it.recover(0, "--execute", "outcome unknown");
+    broker.restart().unwrap();
+    broker.command("produce t --txn left-open", "a\n").unwrap();
+    assert_eq!(read(&broker, "t"), "");
+    broker.command(abort, "").unwrap();
+    assert_eq!(read(&broker, "t"), "1:a,");
 }

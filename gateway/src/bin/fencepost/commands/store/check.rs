@@ -9,6 +9,7 @@ use coordinator::service::cluster::{Audit, AuditError, StartError, audit};
 use serde::Serialize;
 use store_adapter::local::ProcHost;
 use store_adapter::offline::Finding;
+use store_adapter::remote::RECOVERY_ADVICE;
 use store_adapter::runtime::Env;
 
 use super::shard::Shard;
@@ -69,6 +70,10 @@ impl Check {
                 what: what.clone(),
             });
         }
+        findings.extend(opened.disagreements.iter().map(|(shard, why)| Finding {
+            path: format!("shard {}", shard.0),
+            what: format!("{why}; {RECOVERY_ADVICE}"),
+        }));
         let mut outcome = Outcome {
             shards: opened.shards.len() + opened.refused.len(),
             deep: self.deep,

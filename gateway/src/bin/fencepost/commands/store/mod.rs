@@ -175,7 +175,9 @@ impl Store {
         if let Some(url) = &self.url {
             let cluster = shard::cluster_id(&*opened.volume).await?;
             let cluster = cluster.ok_or_else(|| failed(&format!("{dir} holds no cluster")))?;
-            opened.shards = Shard::remote(env, &cluster, url).await?;
+            let volume = Some(&opened.volume).filter(|_| !self.live);
+            let remote = Shard::remote(env, &cluster, url, volume).await?;
+            (opened.shards, opened.disagreements) = remote;
         }
         Ok(opened)
     }
@@ -187,6 +189,8 @@ struct Opened {
     shards: Vec<Shard>,
     /// Shards that can't be opened, by path, with the reason.
     refused: Vec<(String, String)>,
+    /// Shards on a server that are older or newer than the volume, with the reason.
+    disagreements: Vec<(ShardId, String)>,
     /// Whether it may be written meanwhile.
     live: bool,
 }
@@ -214,6 +218,7 @@ impl Opened {
             volume,
             shards,
             refused,
+            disagreements: Vec::new(),
             live,
         })
     }

@@ -18,7 +18,7 @@ use store_adapter::store::{LogStore, StoreError};
 use store_adapter::volume::{MemoryVolume, Overlay, PosixVolume, Volume};
 
 use super::shard::{Shard, cluster_id, server};
-use super::{failed, named, refuse_running};
+use super::{failed, named};
 use crate::output::{Failure, Format, Row, help, render};
 
 #[derive(Debug, Clone, Args)]
@@ -64,23 +64,22 @@ impl Recover {
         if !embedded.is_empty() {
             return Err(failed(&"this data directory keeps its records itself"));
         }
-        refuse_running(&existing, (env, &ProcHost), "stop it first").await?;
         let cluster = self.cluster(cluster_id(&*existing).await?)?;
-        let shards = Shard::remote(env, &cluster, url).await?;
+        let run = async |volume, contents: &StoreContents| {
+            let changes = recover(env, (&volume, Arc::new(ProcHost)), &cluster, contents);
+            changes.await.map_err(|error| failed(&error))
+        };
+        let trial = || -> Arc<dyn Volume> { Arc::new(Overlay::new(Arc::clone(&existing))) };
+        // A running broker or a corrupt file stops it here, before the long scan or any change.
+        run(trial(), &StoreContents::default()).await?;
+        let (shards, disagreements) = Shard::remote(env, &cluster, url, Some(&existing)).await?;
         let (mut contents, mut open) = (StoreContents::default(), Vec::new());
         for shard in &shards {
             for log in shard.logs() {
                 open.extend(scan(shard, log, &mut contents).await?);
             }
         }
-        // Also before the real run, so that a corrupt file stops it before anything has changed.
-        let trial: Arc<dyn Volume> = Arc::new(Overlay::new(existing));
-        let run = async |volume, contents: &StoreContents| {
-            let changes = recover(env, (&volume, Arc::new(ProcHost)), &cluster, contents);
-            changes.await.map_err(|error| failed(&error))
-        };
-        let mut changes = run(trial, &contents).await?;
-        if self.execute {
+        let changes = if self.execute {
             let store = server(url)?.store(env.clone(), true);
             let store = store.map_err(|error| failed(&error))?;
             for shard in shards.iter().map(Shard::id) {
@@ -88,16 +87,25 @@ impl Recover {
                 contents.add_shard(shard, epoch);
             }
             let volume = Arc::new(PosixVolume::open(dir).map_err(|error| failed(&error))?);
-            changes = run(volume.clone(), &contents).await?;
+            let changes = run(volume.clone(), &contents).await?;
             let forgotten = forget_commit_counts(&*volume).await;
             forgotten.map_err(|error| failed(&error))?;
-        }
+            changes
+        } else {
+            run(trial(), &contents).await?
+        };
         let changes = changes.into_iter().map(|it| Change {
             kind: it.kind,
             name: it.name,
             what: it.what,
         });
-        let mut text = render(&changes.chain(open).collect::<Vec<_>>(), self.format)?;
+        let disagreements = disagreements.into_iter().map(|(shard, what)| Change {
+            kind: "shard",
+            name: shard.0.to_string(),
+            what,
+        });
+        let rows: Vec<_> = disagreements.chain(changes).chain(open).collect();
+        let mut text = render(&rows, self.format)?;
         if matches!(self.format, Format::Table | Format::Wide) {
             text.push_str(if self.execute {
                 "Raised every leader epoch. Start the brokers.\n"
@@ -111,7 +119,8 @@ impl Recover {
     fn cluster(&self, found: Option<String>) -> Result<String, Failure> {
         match (found, &self.cluster_id) {
             (Some(found), Some(given)) if found != *given => Err(Failure::Usage(format!(
-                "the data directory belongs to cluster {found}, not to {given}; use an empty one"
+                "the data directory belongs to cluster {found}, not to {given}; if a rejected \
+                 startup created it, empty it and retry"
             ))),
             (found, given) => found.or(given.clone()).ok_or_else(|| {
                 let why = "the data directory holds no cluster; pass the store's --cluster-id";
@@ -167,6 +176,9 @@ async fn scan(
         }
         let last = batches.last().ok_or_else(|| unread(&"no batch found"))?;
         next = last.last_offset + 1;
+    }
+    for id in open.keys() {
+        contents.add_open_transaction(*id);
     }
     let unknown = |(id, offset): (ProducerId, i64)| Change {
         kind: "transaction",

@@ -67,8 +67,14 @@ pub(super) async fn cluster_id(volume: &dyn Volume) -> Result<Option<String>, Fa
 }
 
 impl Shard {
-    /// The shards of the store at `url`, which must belong to the cluster `cluster`.
-    pub(super) async fn remote(env: &Env, cluster: &str, url: &str) -> Result<Vec<Self>, Failure> {
+    /// The shards of the store at `url`, which must belong to `cluster`. Also returns those that
+    /// disagree with the volume of stopped brokers, if one is given, each with the reason.
+    pub(super) async fn remote(
+        env: &Env,
+        cluster: &str,
+        url: &str,
+        volume: Option<&Arc<dyn Volume>>,
+    ) -> Result<(Vec<Self>, Vec<(ShardId, String)>), Failure> {
         let server = server(url)?;
         let store = Arc::new(
             server
@@ -79,6 +85,12 @@ impl Shard {
             .inspect(cluster)
             .await
             .map_err(|error| failed(&error))?;
+        let ids: Vec<ShardId> = shards.iter().map(|it| it.0).collect();
+        let disagreements = match volume {
+            Some(volume) => store.disagreements(volume, &ids).await,
+            None => Ok(Vec::new()),
+        };
+        let disagreements = disagreements.map_err(|error| failed(&error))?;
         let shards = shards.into_iter().map(|(id, logs)| {
             let mut logs: Vec<_> = logs.into_iter().map(offline).collect();
             logs.sort_by_key(|log| log.id);
@@ -90,7 +102,7 @@ impl Shard {
                 logs,
             }
         });
-        Ok(shards.collect())
+        Ok((shards.collect(), disagreements))
     }
 
     fn local(&self) -> Option<&StoredShard> {
