@@ -256,18 +256,29 @@ pub(super) async fn configs(play: &mut Play) -> Result<()> {
 
 /// Keys that only Fencepost has.
 const OWN_KEYS: &[&str] = &[
+    "add.scram.file",
+    "admin.anonymous.access.enable",
     "admin.listen",
+    "admin.partition.metrics.enable",
+    "admin.read.token.file",
+    "admin.record.contents.enable",
+    "admin.tls.enable",
     "admin.token.file",
     "cluster.id",
     "connections.write.stall.ms",
     "enable.faults",
     "flush.policy",
+    "group.version",
     "index.dir",
     "journal.reserved.bytes",
     "journal.segment.bytes",
     "logging.filter",
     "logging.format",
-    // These two are internal to Kafka, which does not show them.
+    "mirror.allowed.hosts",
+    // Kafka has these five too, but does not show them.
+    "allow.everyone.if.no.acl.found",
+    "group.consumer.regex.refresh.interval.ms",
+    "super.users",
     "log.initial.task.delay.ms",
     "producer.id.expiration.check.interval.ms",
     "peer.advertised",

@@ -259,10 +259,13 @@ async fn records_are_deleted_below_an_offset() {
 
     let beyond = ["delete-records", "cli-trim", "-p", "0", "--before", "4"];
     let complaint = fencepost(&target, "topic", &beyond).await.failed(1);
-    assert!(complaint.contains("ends at 3"), "{complaint}");
+    assert!(complaint.contains("which is at 3"), "{complaint}");
     let nowhere = ["delete-records", "cli-trim", "-p", "7", "--before", "1"];
     let complaint = fencepost(&target, "topic", &nowhere).await.failed(1);
-    assert!(complaint.contains("it has 0 to 1"), "{complaint}");
+    assert!(
+        complaint.contains("its partitions are 0 to 1"),
+        "{complaint}"
+    );
     std::fs::write(file.path(), "{}").unwrap();
     let complaint = fencepost(&target, "topic", &from_file).await.failed(2);
     assert!(complaint.contains("partitions"), "{complaint}");
