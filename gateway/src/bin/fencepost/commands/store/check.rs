@@ -7,6 +7,7 @@ use std::sync::Arc;
 use clap::Args;
 use coordinator::service::cluster::{Audit, AuditError, StartError, audit};
 use serde::Serialize;
+use store_adapter::ids::ShardId;
 use store_adapter::local::ProcHost;
 use store_adapter::offline::Finding;
 use store_adapter::remote::RECOVERY_ADVICE;
@@ -64,16 +65,7 @@ impl Check {
             audited(env, opened).await
         };
         let told: BTreeSet<String> = findings.iter().map(|one| one.path.clone()).collect();
-        for (path, what) in &opened.refused {
-            findings.push(Finding {
-                path: path.clone(),
-                what: what.clone(),
-            });
-        }
-        findings.extend(opened.disagreements.iter().map(|(shard, why)| Finding {
-            path: format!("shard {}", shard.0),
-            what: format!("{why}; {RECOVERY_ADVICE}"),
-        }));
+        findings.extend(unusable_shards(opened));
         let mut outcome = Outcome {
             shards: opened.shards.len() + opened.refused.len(),
             deep: self.deep,
@@ -130,6 +122,19 @@ impl Check {
             text.trim_end()
         )))
     }
+}
+
+/// The shards that a broker would leave offline.
+fn unusable_shards(opened: &Opened) -> impl Iterator<Item = Finding> {
+    let advised = |(shard, why): &(ShardId, String)| {
+        (
+            format!("shard {}", shard.0),
+            format!("{why}; {RECOVERY_ADVICE}"),
+        )
+    };
+    let disagreements = opened.disagreements.iter().map(advised);
+    let all = opened.refused.iter().cloned().chain(disagreements);
+    all.map(|(path, what)| Finding { path, what })
 }
 
 /// What a broker would call damaged when it starts, and by and by.
