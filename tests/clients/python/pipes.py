@@ -55,7 +55,13 @@ def confluent(bootstrap, source, group, target, transactional_id):
     }
     stop = end_of_input()
     producer = Producer(
-        {**common, "transactional.id": transactional_id, "transaction.timeout.ms": TIMEOUT_MS}
+        {
+            **common,
+            "transactional.id": transactional_id,
+            "transaction.timeout.ms": TIMEOUT_MS,
+            # Ends its wait for a group coordinator that has left the cluster (docs/clients.md).
+            "connections.max.idle.ms": 10_000,
+        }
     )
     producer.init_transactions(30)
     timing = {"session.timeout.ms": SESSION_MS, "heartbeat.interval.ms": 200}
@@ -91,8 +97,6 @@ def confluent(bootstrap, source, group, target, transactional_id):
         )
 
     while not stop.is_set():
-        # librdkafka may wait in send_offsets_to_transaction beyond its timeout.
-        faulthandler.dump_traceback_later(4 * HUNG_SECONDS, exit=True)
         # One at a time: consume() may return records of a partition that it has just given up.
         records.clear()
         end = time.monotonic() + 0.2
