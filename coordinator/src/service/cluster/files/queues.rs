@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use store_adapter::ids::{BrokerId, ProducerId};
@@ -26,6 +27,9 @@ use crate::volume::layout::{self, Place};
 const TAKE: usize = 1000;
 /// How many entries that were put are remembered. Forgetting costs one more write.
 const PUT_MAX: usize = 1 << 16;
+/// A fresh listing costs a file server several requests. After this many empty polls, only one in
+/// this many makes one, unless a plain listing shows a file.
+const IDLE_POLLS: u64 = 5;
 
 /// The marker queues on the volume. Its futures are awaited in an io task only.
 #[derive(Debug)]
@@ -39,6 +43,8 @@ pub struct VolumeQueueFiles {
     put: Mutex<BTreeSet<(QueueName, u64)>>,
     /// The last entry of the own queue that was looked at.
     last: Mutex<Option<VolumePath>>,
+    /// Polls since the own queue last held a file.
+    empty_polls: AtomicU64,
 }
 
 /// What an open of a queue file found.
@@ -61,6 +67,7 @@ impl VolumeQueueFiles {
             made: Mutex::default(),
             put: Mutex::default(),
             last: Mutex::default(),
+            empty_polls: AtomicU64::new(0),
         }
     }
 
@@ -179,13 +186,21 @@ impl VolumeQueueFiles {
 
     async fn own_entries(&self) -> Result<Vec<Received>, VolumeError> {
         let dir = layout::marker_queue_dir(self.files.broker);
-        match self.files.volume.list(&dir).await {
+        let looks_empty = match self.files.volume.list(&dir).await {
             // Nobody ever owed this broker anything; a stale look is made up for by the next.
             Err(VolumeError::NotFound { .. }) => return Ok(Vec::new()),
-            listed => drop(listed?),
+            listed => listed?.is_empty(),
+        };
+        let polls = self.empty_polls.fetch_add(1, Ordering::Relaxed);
+        if looks_empty && polls > IDLE_POLLS && !polls.is_multiple_of(IDLE_POLLS) {
+            return Ok(Vec::new());
+        }
+        let listed = self.files.fresh_list(&dir).await?;
+        if !listed.is_empty() {
+            self.empty_polls.store(0, Ordering::Relaxed);
         }
         let mut received = Vec::new();
-        for path in self.turn(&dir, &self.files.fresh_list(&dir).await?) {
+        for path in self.turn(&dir, &listed) {
             let Some(Place::MarkerQueue(_, pid, record_epoch)) = Place::parse(&path) else {
                 continue;
             };

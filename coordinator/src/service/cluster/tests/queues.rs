@@ -3,14 +3,17 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use store_adapter::ids::{BrokerId, ProducerEpoch, ProducerId};
 use store_adapter::local::MemoryIdentity;
 use store_adapter::volume::Volume as _;
+use store_adapter::volume::memory::Staleness;
 
 use super::txns::{Outside, Running, ids, session, site};
-use super::world::{Group, Site, config, host};
+use super::world::{Group, Interrupt, Site, config, host};
 use crate::machine::txn::{Added, Session, TxnError};
+use crate::service::cluster::ClusterNode;
 use crate::service::marker_queue::{MarkerQueues, QueueName, Received};
 use crate::service::txns::Txns;
 use crate::volume::format::{MarkerQueueFile, decode};
@@ -410,4 +413,29 @@ fn entries_that_wait_hold_no_others_up() {
         seen.extend(received.iter().map(|one| (one.pid, one.record_epoch)));
     }
     assert_eq!(seen.len(), 1_201);
+}
+
+#[test]
+fn an_idle_queue_is_listed_afresh_in_one_of_five_polls() {
+    let (mut pair, _) = Pair::start(6);
+    let env = pair.site.world.env(3);
+    let staleness = Staleness {
+        clock: env.clock.clone(),
+        age_max: Duration::from_hours(1),
+        seed: 1,
+    };
+    let volume = Arc::new(pair.site.volume.mount(Interrupt::none(), Some(staleness)));
+    let (host, identity) = (Arc::new(host("a", 3)), Arc::<MemoryIdentity>::default());
+    let start = ClusterNode::start(env.clone(), volume, host, identity, config(2));
+    let node = pair.site.world.run(start).unwrap().unwrap();
+    pair.receiver = MarkerQueues::start(&env, node.queue_files());
+
+    let bytes = entry_bytes(&pair.id, (1000, 0), true, Some(1));
+    for (empty_polls, missed) in [(0, 0), (4, 0), (6, 0), (7, 3), (99, 1), (1, 0)] {
+        (0..empty_polls).for_each(|_| assert_eq!(pair.received(), []));
+        pair.site.put(&entry(2, 0).path(), &bytes);
+        let found = (0..5).position(|_| !pair.received().is_empty());
+        assert_eq!(found, Some(missed), "after {empty_polls} empty polls");
+        pair.remove(&entry(2, 0));
+    }
 }
