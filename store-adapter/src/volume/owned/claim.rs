@@ -181,9 +181,7 @@ impl Claim {
     pub async fn put(&self, target: &VolumePath, bytes: Bytes) -> Result<(), OwnedError> {
         self.remove_leftover().await?;
         let (ticket, file) = self.new_ticket(false).await?;
-        let filled = self.fill(&file, bytes).await;
-        drop(file);
-        if let Err(error) = filled {
+        if let Err(error) = self.fill(file, bytes).await {
             self.discard(&ticket).await;
             return Err(error);
         }
@@ -205,10 +203,10 @@ impl Claim {
     }
 
     /// Steps 2 and 3 of a replace: the ticket exists, so that a taker can find it, before the
-    /// present owner is read.
+    /// present owner is read. Closes the file, which must not be open when it is renamed.
     pub(super) async fn fill(
         &self,
-        file: &Arc<dyn VolumeFile>,
+        file: Arc<dyn VolumeFile>,
         bytes: Bytes,
     ) -> Result<(), OwnedError> {
         self.check().await?;

@@ -29,10 +29,7 @@ impl Claim {
     ) -> Result<(), OwnedError> {
         self.remove_leftover().await?;
         let (ticket, file) = self.ticket_for(target, bytes.len() as u64).await?;
-        let filled = self.fill(&file, bytes).await;
-        // A reader of the target would wait for a recycled file to be closed.
-        drop(file);
-        let published = match filled {
+        let published = match self.fill(file, bytes).await {
             Ok(()) => self.publish(&ticket, target).await,
             Err(error) => Err(error),
         };

@@ -128,13 +128,8 @@ impl OwnedFiles {
             Ok(()) => {}
             // A higher taker swept the ticket, or a restarted NFS server got the request twice.
             Err(error) if error.is_not_found() => {
-                let names = self.names_in(&claim).await?;
-                let is_outbid = claims(&names).any(|(_, epoch)| epoch > claim.epoch());
-                return Err(if is_outbid {
-                    OwnedError::Stale
-                } else {
-                    OwnedError::MaybeApplied(error)
-                });
+                self.names_unless_outbid(&claim).await?;
+                return Err(OwnedError::MaybeApplied(error));
             }
             Err(error) => return Err(claim.rename_failed(&ticket, error).await),
         }
@@ -156,11 +151,16 @@ impl OwnedFiles {
         claim: &Claim,
         own: &Ticket,
     ) -> Result<Vec<DirEntry>, OwnedError> {
+        let names = self.names_unless_outbid(claim).await?;
+        self.sweep(claim, &names, Some(own)).await?;
+        Ok(names)
+    }
+
+    async fn names_unless_outbid(&self, claim: &Claim) -> Result<Vec<DirEntry>, OwnedError> {
         let names = self.names_in(claim).await?;
         if claims(&names).any(|(_, epoch)| epoch > claim.epoch()) {
             return Err(OwnedError::Stale);
         }
-        self.sweep(claim, &names, Some(own)).await?;
         Ok(names)
     }
 

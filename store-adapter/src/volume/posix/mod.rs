@@ -45,19 +45,7 @@ impl PosixVolume {
     /// When it is not a directory.
     pub fn existing(root: impl Into<PathBuf>) -> Result<Self, VolumeError> {
         let root = root.into();
-        match root.canonicalize() {
-            Ok(real) if real.is_dir() => Ok(Self::at(real)),
-            Ok(_) => Err(VolumeError::Io {
-                path: root.display().to_string(),
-                what: "use as a directory",
-                cause: std::io::Error::from(Errno::NOTDIR).to_string(),
-            }),
-            Err(cause) => Err(VolumeError::Io {
-                path: root.display().to_string(),
-                what: "use as a directory",
-                cause: cause.to_string(),
-            }),
-        }
+        Self::at(&root).map_err(|cause| unusable(&root, &cause))
     }
 
     /// Opens the volume at `root`, making the directory (and those above it) if it is missing.
@@ -67,19 +55,11 @@ impl PosixVolume {
     /// When the directory can't be made or is not a directory.
     pub fn open(root: impl Into<PathBuf>) -> Result<Self, VolumeError> {
         let root = root.into();
-        // Named as it was given: there is no volume yet that its names could be relative to.
-        let failed = |cause: &std::io::Error| VolumeError::Io {
-            path: root.display().to_string(),
-            what: "use as a directory",
-            cause: cause.to_string(),
-        };
+        let failed = |cause: &std::io::Error| unusable(&root, cause);
         let missing: Vec<&Path> = root.ancestors().take_while(|dir| !dir.exists()).collect();
         std::fs::create_dir_all(&root).map_err(|e| failed(&e))?;
-        let real = root.canonicalize().map_err(|e| failed(&e))?;
-        if !real.is_dir() {
-            return Err(failed(&Errno::NOTDIR.into()));
-        }
-        if let Err(error) = close_if_new(&real, !missing.is_empty()) {
+        let volume = Self::existing(&root)?;
+        if let Err(error) = close_if_new(&volume.root, !missing.is_empty()) {
             tracing::warn!(
                 %error,
                 path = %root.display(),
@@ -88,7 +68,7 @@ impl PosixVolume {
         }
         // The name of the root itself, which an earlier process may have made just before it died,
         // and those of the directories above it that were made now.
-        for parent in real.ancestors().skip(1).take(missing.len().max(1)) {
+        for parent in volume.root.ancestors().skip(1).take(missing.len().max(1)) {
             let synced = std::fs::File::open(parent).and_then(|dir| dir.sync_all());
             match synced {
                 Err(error) if !missing.is_empty() => return Err(failed(&error)),
@@ -100,17 +80,21 @@ impl PosixVolume {
                 Ok(()) => {}
             }
         }
-        Ok(Self::at(real))
+        Ok(volume)
     }
 
-    fn at(root: PathBuf) -> Self {
-        Self {
+    fn at(root: &Path) -> std::io::Result<Self> {
+        let root = root.canonicalize()?;
+        if !root.is_dir() {
+            return Err(Errno::NOTDIR.into());
+        }
+        Ok(Self {
             #[cfg(target_os = "linux")]
             reuses: reuse::is_supported(&root),
             #[cfg(target_os = "linux")]
-            nfs: nfs::Directories::new(&root),
+            nfs: nfs::Directories::new(&root)?,
             root,
-        }
+        })
     }
 
     /// This volume as a broker must use it: on NFS, inside an [`super::NfsVolume`].
@@ -415,6 +399,15 @@ fn reread(mut read: impl FnMut() -> Result<Bytes, VolumeError>) -> Result<Bytes,
         }
     }
     read()
+}
+
+/// Names `root` as it was given, because no volume exists yet.
+fn unusable(root: &Path, cause: &std::io::Error) -> VolumeError {
+    VolumeError::Io {
+        path: root.display().to_string(),
+        what: "use as a directory",
+        cause: cause.to_string(),
+    }
 }
 
 fn io_error(path: &VolumePath, what: &'static str, cause: &std::io::Error) -> VolumeError {

@@ -27,10 +27,13 @@ pub(super) struct Directories {
 
 impl Directories {
     /// `None` unless `root` is on NFS.
-    pub(super) fn new(root: &Path) -> Option<Self> {
-        let root = rustix::fs::open(root, DIRECTORY, Mode::empty()).ok()?;
+    pub(super) fn new(root: &Path) -> Result<Option<Self>> {
+        if rustix::fs::statfs(root)?.f_type != MAGIC {
+            return Ok(None);
+        }
+        let root = rustix::fs::open(root, DIRECTORY, Mode::empty())?;
         let kept = Mutex::default();
-        (rustix::fs::fstatfs(&root).ok()?.f_type == MAGIC).then_some(Self { root, kept })
+        Ok(Some(Self { root, kept }))
     }
 
     /// NFS keeps a directory's locks on the client, so only users of this mount contend.
