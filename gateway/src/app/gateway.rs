@@ -144,7 +144,16 @@ impl Gateway {
         Self::start_on(config, None, None).await
     }
 
-    pub(super) async fn start_on(
+    /// Boxed, because an `async fn` is compiled again by every crate that awaits it.
+    pub(super) fn start_on(
+        config: Config,
+        volume: Option<Arc<dyn Volume>>,
+        store: Option<Arc<dyn LogStore>>,
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(Self::assemble(config, volume, store))
+    }
+
+    async fn assemble(
         config: Config,
         volume: Option<Arc<dyn Volume>>,
         store: Option<Arc<dyn LogStore>>,

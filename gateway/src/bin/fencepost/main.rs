@@ -14,6 +14,7 @@ use std::future::Future;
 use std::process::ExitCode;
 
 use clap::Parser;
+use futures_util::FutureExt as _;
 
 use arguments::{Arguments, Command};
 use output::Failure;
@@ -58,7 +59,8 @@ fn ask(answer: impl Future<Output = Result<String, Failure>>) -> ExitCode {
         .enable_all()
         .build();
     let outcome = match runtime {
-        Ok(runtime) => runtime.block_on(answer),
+        // Boxed, or each command would be compiled for both of tokio's schedulers.
+        Ok(runtime) => runtime.block_on(answer.boxed_local()),
         Err(error) => Err(Failure::Refused(format!(
             "failed to start the async runtime: {error}"
         ))),

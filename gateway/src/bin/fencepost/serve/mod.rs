@@ -13,6 +13,7 @@ mod token;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
+use futures_util::FutureExt as _;
 use gateway::config::Config;
 use gateway::{Addresses, Gateway};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -59,7 +60,7 @@ fn serve(config: Config, print_addresses: bool) -> ExitCode {
         .build();
     match runtime {
         Ok(runtime) => {
-            let code = runtime.block_on(run_gateway(config, print_addresses));
+            let code = runtime.block_on(run_gateway(config, print_addresses).boxed_local());
             // What still waits on threads of its own, such as for space on a full disk, would panic
             // once its timers are gone; the process ends in a moment.
             std::mem::forget(runtime);

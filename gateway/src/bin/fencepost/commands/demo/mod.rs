@@ -6,6 +6,7 @@ mod shop;
 use std::io::{self, Write as _};
 
 use clap::Args;
+use futures_util::FutureExt as _;
 use gateway::Gateway;
 
 use crate::output::Failure;
@@ -31,7 +32,7 @@ impl Demo {
     pub(crate) fn run(self) -> Result<String, Failure> {
         let failed = |why| Failure::Refused(format!("failed to start the async runtime: {why}"));
         let runtime = tokio::runtime::Runtime::new().map_err(failed)?;
-        let outcome = runtime.block_on(Box::pin(self.serve()));
+        let outcome = runtime.block_on(self.serve().boxed_local());
         // The broker's own threads may still use its timers. The process ends in a moment.
         std::mem::forget(runtime);
         outcome.map(|()| String::new())
