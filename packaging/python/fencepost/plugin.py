@@ -1,13 +1,17 @@
 """The pytest plugin: the `fencepost` fixture and marker."""
 
+from __future__ import annotations
+
 from collections.abc import Generator, Iterator
 from typing import Any
+from weakref import WeakKeyDictionary
 
 import pytest
 
 from .broker import Broker
 
-_BROKER = pytest.StashKey[Broker]()
+# Not a stash: pytest 6 has none, and loads this plugin too.
+_BROKERS: WeakKeyDictionary[pytest.Item, Broker] = WeakKeyDictionary()
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -21,7 +25,7 @@ def fencepost(request: pytest.FixtureRequest) -> Iterator[Broker]:
     for marker in reversed(list(request.node.iter_markers("fencepost"))):
         config.update(*marker.args, **marker.kwargs)
     with Broker(config) as broker:
-        request.node.stash[_BROKER] = broker
+        _BROKERS[request.node] = broker
         yield broker
 
 
@@ -32,6 +36,6 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
     if report.failed:
         fixtures = getattr(item, "funcargs", None) or {}
         # The broker is not among them if a fixture that depends on it has failed.
-        values = [item.stash.get(_BROKER, None), *fixtures.values()]
+        values = [_BROKERS.get(item), *fixtures.values()]
         for broker in dict.fromkeys(value for value in values if isinstance(value, Broker)):
             report.sections.append((f"Fencepost log ({broker.bootstrap_servers})", broker.log()))
