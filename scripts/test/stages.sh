@@ -166,6 +166,11 @@ stage_power-cuts() {
         scripts/setup-clients.sh power-cuts
         use_release_broker
         run_marked power-cuts 2
+        if grep -qw xfs /proc/filesystems || modprobe -q xfs; then
+            POWER_CUTS_FS=xfs POWER_CUTS=${POWER_CUTS:-40} run_marked power-cuts 2
+        else
+            skip_marked power-cuts "the kernel has no XFS"
+        fi
     else
         skip_marked power-cuts "needs root and a loop device"
     fi
@@ -234,6 +239,11 @@ stage_install() {
         lib/systemd/system/fencepost.service \
         share/bash-completion/completions/fencepost share/zsh/site-functions/_fencepost \
         share/fish/vendor_completions.d/fencepost.fish)
+    if can_mount; then
+        scripts/test/hosts/systemd.sh "$archive"
+    else
+        echo "NOT RUN systemd: needs root to install the guest"
+    fi
     cargo install --locked --path gateway --root "$scratch/path"
     # This installs the last commit. In the shared directory cargo would take the working tree's
     # build for it.

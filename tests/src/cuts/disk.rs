@@ -2,7 +2,7 @@
 //!
 //! The cut is ext4's own shutdown without a flush of its journal: from then on the file system does
 //! nothing any more, and what it held in memory only is gone with the mount. What had reached the
-//! image stays. Needs root.
+//! image stays. Needs root. `POWER_CUTS_FS=xfs` selects XFS, which has the same ioctl.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -86,16 +86,19 @@ impl CutDisk {
             fs::remove_file(&image)?;
         }
         File::create(&image)?.set_len(IMAGE_LEN)?;
-        let mut mkfs = Command::new("mkfs.ext4");
-        mkfs.args(["-q", "-F", "-E", "lazy_itable_init=0,nodiscard"]);
-        run(mkfs.arg(&image))
+        let kind = std::env::var("POWER_CUTS_FS").unwrap_or_else(|_| "ext4".to_owned());
+        let mut mkfs = Command::new(format!("mkfs.{kind}"));
+        if kind == "ext4" {
+            mkfs.args(["-F", "-E", "lazy_itable_init=0,nodiscard"]);
+        }
+        run(mkfs.arg("-q").arg(&image))
     }
 
     /// Mounts it; where.
     pub fn mount(&mut self) -> Result<PathBuf> {
         let at = self.path("disk");
         let mut mount = Command::new("mount");
-        mount.args(["-t", "ext4", "-o", "loop"]);
+        mount.args(["-o", "loop"]);
         run(mount.arg(self.path("memory").join("image")).arg(&at))?;
         self.mounted = true;
         self.helper = Some(Helper::start(&at)?);
