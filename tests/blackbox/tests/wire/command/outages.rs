@@ -69,6 +69,33 @@ fn an_offline_partition_is_not_skipped_silently() {
 }
 
 #[test]
+fn produce_and_consume_can_start_during_a_failover() {
+    if skipped_on_kafka() {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let options = |_| GatewayOptions::default();
+    let mut cluster = Cluster::start(&dir.path().join("data"), options).unwrap();
+    let survivor = format!("-b {} --timeout 60000", cluster.brokers[0].address());
+    expect(0, &format!("topic create t -p 3 {survivor}"));
+    cluster.await_balance().unwrap();
+    cluster.kill(1).unwrap();
+    cluster.kill(2).unwrap();
+    // Some of these ids have lost their coordinator.
+    let mut producers =
+        ["a", "b", "c", "d"].map(|id| spawn(&format!("produce t -c 1 --txn {id} {survivor}")));
+    let mut consumer = spawn(&format!("consume t -c 4 {survivor}"));
+    for producer in &mut producers {
+        writeln!(producer.child().stdin.as_ref().unwrap(), "hello").unwrap();
+    }
+    for process in producers.iter_mut().chain([&mut consumer]) {
+        assert_eq!(process.child().wait().unwrap().code(), Some(0));
+    }
+    let records = std::io::read_to_string(consumer.child().stdout.take().unwrap());
+    assert_eq!(records.unwrap(), "hello\n".repeat(4));
+}
+
+#[test]
 #[ignore = "stage clients: waits for two failovers"]
 fn produce_and_consume_outlive_their_bootstrap_broker() {
     let dir = tempfile::tempdir().unwrap();

@@ -97,8 +97,7 @@ pub(super) struct Range {
     pub(super) stop: i64,
 }
 
-/// Where each of `places` is read by a reader of `isolation`. Asks again while an error passes, as
-/// long as one answer may take.
+/// Where each of `places` is read by a reader of `isolation`. Outlasts a failover.
 pub(super) async fn ranges(
     client: &mut Client,
     topic: &str,
@@ -106,15 +105,18 @@ pub(super) async fn ranges(
     span: Span,
     isolation: Isolation,
 ) -> Result<BTreeMap<Place, Range>, Failure> {
-    let late = client.monotonic() + client.patience();
+    let late = client.monotonic() + client.retry_time();
     loop {
         let cluster = Cluster::ask(client, Some(&[topic.to_owned()])).await?;
-        match try_ranges(client, &cluster.leaders(), places, span, isolation).await? {
-            Ok(ranges) => return Ok(ranges),
-            Err((place, code)) if !passes(code) || client.monotonic() >= late => {
+        match try_ranges(client, &cluster.leaders(), places, span, isolation).await {
+            Ok(Ok(ranges)) => return Ok(ranges),
+            Ok(Err((place, code))) if !passes(code) || client.monotonic() >= late => {
                 check(code, || format!("{}-{}", place.0, place.1))?;
             }
-            Err(_) => client.pause(RETRY_PAUSE).await,
+            Err(failure) if !failure.is_of_the_connection() || client.monotonic() >= late => {
+                return Err(failure);
+            }
+            _ => client.pause(RETRY_PAUSE).await,
         }
     }
 }

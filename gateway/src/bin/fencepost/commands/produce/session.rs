@@ -48,9 +48,7 @@ impl Session {
                         .with_producer_epoch(-1)
                 };
                 let code = |answer: &InitProducerIdResponse| answer.error_code;
-                client
-                    .call_coordinator(Key::Transaction(id), build, code)
-                    .await?
+                insist(client, id, i16::MAX, build, code).await?
             }
             None => idempotent(client).await?,
         };
