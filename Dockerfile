@@ -7,7 +7,7 @@ FROM debian:bookworm-slim AS runtime
 # Existing volumes belong to 999. A new volume takes the directory's mode, which admits any user.
 RUN groupadd --system --gid 999 fencepost \
     && useradd --system --uid 999 --gid 999 --home-dir /var/lib/fencepost fencepost \
-    && install -d -o fencepost -g fencepost -m 1777 /var/lib/fencepost
+    && install -d -o fencepost -g fencepost -m 1777 /var/lib/fencepost /var/lib/kafka/data
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=build /src/target/dist/fencepost /usr/local/bin/fencepost
 VOLUME /var/lib/fencepost
@@ -26,8 +26,9 @@ USER fencepost
 CMD ["/etc/kafka/docker/run"]
 
 FROM runtime
+COPY docker/entrypoint.sh /usr/local/bin/
 # A number, so that Kubernetes can check runAsNonRoot.
 USER 999
-ENTRYPOINT ["fencepost"]
+ENTRYPOINT ["entrypoint.sh"]
 # KAFKA_* variables override a --default.
-CMD ["serve", "--data-dir", "/var/lib/fencepost", "--default", "listeners=PLAINTEXT://0.0.0.0:9092", "--default", "advertised.listeners=PLAINTEXT://localhost:9092"]
+CMD ["serve", "--default", "log.dirs=/var/lib/fencepost", "--default", "listeners=PLAINTEXT://0.0.0.0:9092", "--default", "advertised.listeners=PLAINTEXT://localhost:9092"]

@@ -49,11 +49,11 @@ fn start(command: &[String], env: &[(String, String)], data: &Path) -> (Stop, St
     let mut arguments = Vec::new();
     for argument in command {
         arguments.push(match argument.as_str() {
-            "/var/lib/fencepost" => data.to_string_lossy().into_owned(),
             "/tmp/index" => data.with_extension("index").to_string_lossy().into_owned(),
             "/tmp/admin-token" => data.with_extension("new").to_string_lossy().into_owned(),
             "/run/token" | "/run/secrets/admin-token" => token.to_string_lossy().into_owned(),
             other => other
+                .replace("/var/lib/fencepost", &data.to_string_lossy())
                 .replace("0.0.0.0:9092", "127.0.0.1:0")
                 .replace("0.0.0.0:19092", "127.0.0.1:0")
                 .replace("0.0.0.0:9644", "127.0.0.1:0")
@@ -232,7 +232,7 @@ fn volume_check_passes_a_local_directory_and_fails_two_unrelated_ones() {
 #[test]
 fn the_images_command_serves() {
     let text = fs::read_to_string(repository().join("Dockerfile")).unwrap();
-    assert_eq!(instruction(&text, "ENTRYPOINT"), ["fencepost"]);
+    assert_eq!(instruction(&text, "ENTRYPOINT"), ["entrypoint.sh"]);
     let data = tempfile::tempdir().unwrap();
     serves(&instruction(&text, "CMD"), &data.path().join("data"));
 }

@@ -18,6 +18,8 @@ fn the_manuals_commands_serve_the_host_and_other_containers() {
     assert_eq!(engine.transact(9092), 1);
     let topics = engine.run(quoted(PAGE, "docker exec fencepost fencepost topic list"));
     assert!(topics.contains("greetings"), "{topics}");
+    let check = "docker exec fencepost fencepost store check --live --data-dir .";
+    engine.run(quoted(PAGE, check));
     engine.run(quoted(PAGE, "docker rm -f fencepost"));
 
     let heading = "Reach it from other containers, and open the admin port";
@@ -44,6 +46,21 @@ fn any_user_can_run_it_with_a_read_only_root() {
         engine.serve(&run, 1);
         assert_eq!(engine.transact(9092), records);
         engine.run("docker stop $(docker ps --quiet)");
+    }
+}
+
+#[test]
+#[ignore = "stage containers: needs root and Podman"]
+fn kafka_log_dirs_applies_unless_the_default_volume_has_data() {
+    let (engine, _) = build();
+    let moved = "-e KAFKA_LOG_DIRS=/var/lib/kafka/data -v kafka:/var/lib/kafka/data";
+    let default = "-v fencepost:/var/lib/fencepost";
+    let both = format!("{default} {moved}");
+    for (options, records) in [(moved, 1), (moved, 2), (default, 1), (&both, 2)] {
+        let run = format!("docker run --name broker -p 9092:9092 {options} fencepost");
+        engine.serve(&run, 1);
+        assert_eq!(engine.transact(9092), records, "{options}");
+        engine.run("docker rm -f broker");
     }
 }
 
