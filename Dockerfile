@@ -27,6 +27,7 @@ CMD ["/etc/kafka/docker/run"]
 
 FROM runtime
 COPY docker/entrypoint.sh /usr/local/bin/
+RUN chmod 755 /usr/local/bin/entrypoint.sh
 # A number, so that Kubernetes can check runAsNonRoot.
 USER 999
 ENTRYPOINT ["entrypoint.sh"]
