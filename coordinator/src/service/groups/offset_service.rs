@@ -6,6 +6,7 @@ use store_adapter::ids::OwnerEpoch;
 use store_adapter::runtime::Env;
 use tokio::sync::watch;
 
+use super::cell::GroupCell;
 use super::files::GroupFiles;
 use super::housekeeping::Housekeeper;
 use super::loader::{Assigned, Loader};
@@ -99,6 +100,14 @@ impl Offsets {
     /// Slots that are still being taken over.
     pub fn slots_loading(&self) -> usize {
         self.shared.groups.shared.slots.loading()
+    }
+
+    /// Whether a slot is still being taken over, or its groups' files are still being read.
+    pub fn is_loading(&self) -> bool {
+        let groups = &self.shared.groups;
+        let is_unread = |cell: &Arc<GroupCell>| cell.lock().offsets.check_seen().is_err();
+        let slots = &groups.shared.slots;
+        slots.loading() > 0 || slots.has_unread(|| groups.cells().iter().any(is_unread))
     }
 
     /// Makes `owned` the slots of this broker: takes over the new ones, and forgets the others.

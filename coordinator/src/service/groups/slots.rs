@@ -31,6 +31,8 @@ pub(super) struct Slots {
     shift: Mutex<watch::Sender<()>>,
     /// Whether groups have files.
     filed: AtomicBool,
+    /// Whether a slot became ready since all group files were last found to be read.
+    may_have_unread: Mutex<bool>,
     /// Files under hashed names that do not tell their group, which are damaged or could not be
     /// read, with their slots. At most one a file.
     untold: RwLock<BTreeMap<String, u32>>,
@@ -49,6 +51,9 @@ impl Slots {
 
     /// A lost slot stays lost until it is begun again.
     pub(super) fn set(&self, slot: u32, phase: Phase) {
+        if phase == Phase::Ready {
+            *self.may_have_unread.lock() = true;
+        }
         if let Some((held, _)) = self.phases.write().get_mut(&slot)
             && *held != Phase::Lost
         {
@@ -81,6 +86,14 @@ impl Slots {
         let phases = self.phases.read();
         let loading = phases.values().filter(|held| held.0 == Phase::Loading);
         loading.count()
+    }
+
+    /// The result of `scan`, which visits every group. It is skipped once it has found no unread
+    /// file, until another slot becomes ready.
+    pub(super) fn has_unread(&self, scan: impl FnOnce() -> bool) -> bool {
+        let mut unread = self.may_have_unread.lock();
+        *unread = *unread && scan();
+        *unread
     }
 
     /// To be held while a group's file is read or written.

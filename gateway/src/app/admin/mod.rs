@@ -208,8 +208,13 @@ impl Views for Health {
         let condition = self.parts.broker.condition();
         let [shards, partitions] = serving(&condition);
         let (txns, groups) = (self.parts.broker.txns(), self.parts.broker.offsets());
-        let coordinators = loading(txns.slots_loading(), groups.slots_loading());
-        let coordinators = coordinators.or_else(|| refused.is_some().then(unwritten));
+        let coordinators = loading(txns.slots_loading(), groups.slots_loading())
+            .or_else(|| {
+                groups
+                    .is_loading()
+                    .then(|| "still loading groups".to_owned())
+            })
+            .or_else(|| refused.is_some().then(unwritten));
         let disk = full.or_else(|| refused.map(|why| format!("disk writes are failing: {why}")));
         let mut checks = vec![
             Check::new("workers", self.workers()),

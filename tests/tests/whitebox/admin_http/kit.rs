@@ -37,7 +37,7 @@ impl Site {
     pub(crate) async fn loaded(self) -> Self {
         let mut pace = tokio::time::interval(Duration::from_millis(20));
         let broker = self.0.broker();
-        while broker.txns().slots_loading() + broker.offsets().slots_loading() > 0 {
+        while broker.txns().slots_loading() > 0 || broker.offsets().is_loading() {
             pace.tick().await;
         }
         self

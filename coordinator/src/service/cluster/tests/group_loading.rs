@@ -113,8 +113,11 @@ fn a_group_that_is_not_read_yet_is_not_shown_as_an_empty_one() {
     };
     assert_eq!(refused.error, GroupError::CoordinatorLoading);
     assert_eq!(second.state("good"), Some("Empty"));
+    assert_eq!(second.offsets.slots_loading(), 0);
+    assert!(second.offsets.is_loading());
     hook.heal();
     site.world.pass(Duration::from_secs(1));
+    assert!(!second.offsets.is_loading());
     assert_eq!(second.state("slow"), Some("Empty"));
     assert_eq!(
         second.listed(),
@@ -127,6 +130,7 @@ fn a_group_that_is_not_read_yet_is_not_shown_as_an_empty_one() {
     site.world.pass(Duration::from_secs(2));
     assert_eq!(third.groups.describe("slow"), loading);
     assert_eq!(third.listed(), Ok(vec!["good".to_owned()]));
+    assert!(!third.offsets.is_loading());
     hook.heal();
     site.world.pass(Duration::from_mins(1));
     assert_eq!(third.state("slow"), Some("Empty"));
