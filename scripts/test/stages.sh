@@ -59,6 +59,10 @@ can_mount() {
     return "$status"
 }
 
+is_debian_12_x86() {
+    [[ $(uname -m) == x86_64 ]] && grep -qs '^12\.' /etc/debian_version
+}
+
 wire() {
     run_tests --test wire -- --test-threads 4 "$@"
 }
@@ -239,10 +243,10 @@ stage_install() {
         lib/systemd/system/fencepost.service \
         share/bash-completion/completions/fencepost share/zsh/site-functions/_fencepost \
         share/fish/vendor_completions.d/fencepost.fish)
-    if can_mount; then
+    if can_mount && is_debian_12_x86; then
         scripts/test/hosts/systemd.sh "$archive"
     else
-        echo "NOT RUN systemd: needs root to install the guest"
+        echo "NOT RUN systemd: needs root on Debian 12 for x86_64"
     fi
     cargo install --locked --path gateway --root "$scratch/path"
     # This installs the last commit. In the shared directory cargo would take the working tree's
@@ -277,7 +281,7 @@ stage_fresh() {
 can_run_containers() {
     if ! unshare --net --pid --fork --mount-proc true 2>/dev/null; then
         skip_marked "$1" "needs root and namespaces"
-    elif [[ $(uname -m) != x86_64 ]] || ! grep -qs '^12\.' /etc/debian_version; then
+    elif ! is_debian_12_x86; then
         skip_marked "$1" "needs Debian 12 on x86_64, because the image runs this host's binary"
     elif [[ $(stat -fc %T "$FENCEPOST_CACHE" "${TMPDIR:-/tmp}") == *overlay* ]]; then
         skip_marked "$1" "needs FENCEPOST_CACHE and TMPDIR on a file system other than overlayfs"
