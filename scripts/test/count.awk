@@ -8,6 +8,9 @@
 # A test that found it cannot run. libtest counted it as passed.
 /SKIPPED [^ ]+: / { passed--; skipped++ }
 
+# A test that is a shell script.
+/^PASSED [^ ]+$/ { passed++ }
+
 # A test that its stage did not start.
 /^NOT RUN [^ ]+: / { skipped++ }
 

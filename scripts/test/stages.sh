@@ -245,6 +245,7 @@ stage_install() {
         share/fish/vendor_completions.d/fencepost.fish)
     if can_mount && is_debian_12_x86; then
         scripts/test/hosts/systemd.sh "$archive"
+        echo "PASSED systemd"
     else
         echo "NOT RUN systemd: needs root on Debian 12 for x86_64"
     fi

@@ -60,6 +60,9 @@ fn kafka_log_dirs_applies_unless_the_default_volume_has_data() {
         let run = format!("docker run --name broker -p 9092:9092 {options} fencepost");
         engine.serve(&run, 1);
         assert_eq!(engine.transact(9092), records, "{options}");
+        let log = engine.run("docker logs broker 2>&1");
+        let warns = log.contains("ignoring KAFKA_LOG_DIRS");
+        assert_eq!(warns, options == both, "{options}: {log}");
         engine.run("docker rm -f broker");
     }
 }
