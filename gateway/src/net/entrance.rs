@@ -1,6 +1,7 @@
-//! What a connection to a secured listener goes through first: the TLS handshake and the SASL
-//! exchange. Until then it takes nothing from the budgets of authenticated clients, and its work is
-//! done on one thread, so strangers cannot occupy the workers.
+//! Authenticates new connections on secured listeners: the TLS handshake, then the SASL exchange.
+//!
+//! Unauthenticated connections do not use the memory budgets, and they all run on one dedicated
+//! thread, so they cannot starve authenticated clients.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -28,15 +29,16 @@ use crate::protocol::wire::{codec, header};
 use crate::security::{ANONYMOUS, Security, SessionGuard};
 use crate::stack::{RawRequest, Stack};
 
-/// For TLS and SASL together.
+/// Timeout for the TLS handshake and the SASL exchange together.
 const TIME_MAX: Duration = Duration::from_secs(10);
-/// Enough for ApiVersions twice, the handshake and two tokens.
+/// Maximum number of requests before authentication: enough for two ApiVersions, SaslHandshake and
+/// two SASL tokens.
 const FRAMES_MAX: usize = 8;
-/// Connections in the entrance. One more closes the oldest.
+/// Maximum number of unauthenticated connections. At the limit, a new one evicts the oldest.
 const WAITING_MAX: usize = 1024;
-/// rustls reads 4 KiB at a time.
+/// Size of the buffer below TLS. Without it, rustls would read the socket 4 KiB at a time.
 const READ_BUFFER: usize = 32 << 10;
-/// Makes a SaslAuthenticate request of the bare token that follows SaslHandshake v0.
+/// A SaslAuthenticate v0 header, prepended to the raw tokens that follow SaslHandshake v0.
 const TOKEN_HEADER: &[u8] = b"\0\x24\0\0\0\0\0\0\xff\xff";
 
 #[derive(Debug)]
@@ -48,7 +50,8 @@ pub(super) struct Entrance {
 }
 
 impl Entrance {
-    /// `None` if no listener is secured. The thread ends when it is dropped.
+    /// Starts the authentication thread, which exits when the `Entrance` is dropped. Returns `None`
+    /// if no listener is secured.
     pub(super) fn new(security: Arc<Security>, runtime: &dyn Runtime) -> Option<Self> {
         security
             .config
@@ -71,7 +74,7 @@ impl Entrance {
         listener.is_some_and(ListenerSecurity::is_secured)
     }
 
-    /// `None` if the client did not authenticate, or `stop` came first.
+    /// Authenticates a connection. Returns `None` if that fails or `stop` is cancelled first.
     pub(super) async fn admit(
         &self,
         socket: TcpStream,
@@ -116,7 +119,8 @@ impl Visitor {
         (self.security).failed(self.connection.peer, (mechanism, ""), reason);
     }
 
-    /// Reports an error unless the client just went away, as port checks do.
+    /// Reports invalid data as an authentication failure. Ignores disconnects, which TCP health
+    /// checks cause.
     fn checked<T>(&self, mechanism: &'static str, outcome: io::Result<T>) -> Option<T> {
         let is_own = |error: &io::Error| error.kind() == io::ErrorKind::InvalidData;
         let error = outcome.as_ref().err().filter(|it| is_own(it));
@@ -228,7 +232,7 @@ fn explained(error: &io::Error) -> String {
     text + advice.map_or("", |it| it.1)
 }
 
-/// The principal of a client that does not use SASL.
+/// Maps the client certificate to a principal, on a TLS listener without SASL.
 fn certified(listener: &ListenerSecurity, stream: &Stream) -> io::Result<Option<Arc<str>>> {
     let (Some(rules), Either::Right(tls)) = (&listener.rules, stream) else {
         return Ok(None);

@@ -1,12 +1,13 @@
-//! Cuts frames out of a socket.
+//! Reads request frames from a socket, within the request memory budget.
 //!
-//! A frame is a 4-byte length and that many bytes. Own framing, because three things happen
-//! between the length and the body: the limit of its api is checked, its bytes are admitted to the
-//! budget that all connections share, and only then memory grows, as bytes arrive. A buffer of
-//! [`READ_MIN`] needs no admission, so what comes byte by byte takes nothing from others.
+//! A frame is a 4-byte length followed by that many bytes. The framing is custom because three
+//! steps come between the length and the body: check the API's size limit, reserve bytes in the
+//! budget that all connections share, and only then grow the buffer as data arrives. A buffer of
+//! [`READ_MIN`] bytes needs no reservation, so a client that trickles bytes into it blocks no
+//! other.
 //!
-//! What a buffer holds of the budget lives as long as the buffer: with the frames that were cut
-//! from it, and with the beginning of a next one that lies in it. Idle connections hold no buffer.
+//! A reservation lasts as long as its buffer, which is shared by the frames split from it and by
+//! the start of the next frame. Idle connections hold no buffer.
 
 use std::future::poll_fn;
 use std::io;
@@ -28,24 +29,25 @@ use crate::protocol::admitted::Admitted;
 use crate::protocol::request_budget::{self, Admission, Parts, Shares};
 use crate::protocol::wire::header::{self, PEEK_LEN, Peek};
 
-/// Smallest buffer for a read; it is not counted before its first frame is complete.
+/// Minimum read buffer size. Such a buffer counts against the budget only once its first frame is
+/// complete.
 pub(crate) const READ_MIN: usize = 4 * 1024;
-/// Largest buffer for a frame that has not begun.
+/// Maximum size of a buffer allocated before the frame's length is known.
 const READ_AHEAD_MAX: usize = 256 * 1024;
-/// Largest buffer that is reserved for a frame that is admitted in part. What is reserved and not
-/// received is no memory in use.
+/// Maximum initial capacity of the buffer for a frame that the budget covers only in part. Capacity
+/// that has not been written to uses no physical memory.
 const WHOLE_MAX: usize = 4 * 1024 * 1024;
 const LENGTH_LEN: usize = 4;
-/// Bytes by which a frame that holds room must go on in [`PROGRESS_TIME`] while others wait.
+/// Bytes of a frame that must arrive per [`PROGRESS_TIME`] while others wait for its memory.
 const PROGRESS: usize = 64 * 1024;
 const PROGRESS_TIME: Duration = Duration::from_secs(5);
-/// A frame that holds room is complete in this time and a second for each MiB, or makes way for
-/// others that wait: clients give up a request after 30 s (`request.timeout.ms`).
+/// A frame must be complete within this time plus one second per MiB if others wait for its memory.
+/// Clients abandon a request after 30 s by default (`request.timeout.ms`).
 const FRAME_TIME: Duration = Duration::from_secs(30);
-/// Bytes of a frame for which it has a second more.
+/// Frame bytes that extend [`FRAME_TIME`] by one second.
 const SECOND: usize = 1 << 20;
 
-/// Why no more frames come.
+/// Why reading a frame failed.
 #[derive(Debug, thiserror::Error)]
 pub enum FrameError {
     /// The length is negative or too small for a header.
@@ -54,7 +56,7 @@ pub enum FrameError {
     /// The length is over the limit.
     #[error("request of {len} bytes exceeds the limit of {max} bytes")]
     TooLarge {
-        /// Bytes that the frame claims.
+        /// The frame's declared length.
         len: usize,
         /// The limit.
         max: usize,
@@ -67,22 +69,22 @@ pub enum FrameError {
     Io(#[from] io::Error),
 }
 
-/// How the frame under way goes on, as the sweeper sees it: ms of the monotonic clock, or 0 for
-/// never.
+/// Progress of the frame being received, for the sweeper. Times are monotonic milliseconds, and 0
+/// means unset.
 #[derive(Debug, Default)]
 pub struct Pace {
-    /// The parts of the budget that it holds something of.
+    /// The budget pools in which the frame has a reservation.
     parts: AtomicU8,
-    /// Until when the frame has to be complete; 0 unless one is under way that holds room.
+    /// The frame's deadline. 0 unless an incomplete frame has a reservation.
     until: AtomicU64,
-    /// When it went on by [`PROGRESS`] bytes last; 0 while it waits for room itself.
+    /// When the frame last advanced by [`PROGRESS`] bytes. 0 while it waits for the budget.
     moved: AtomicU64,
-    /// When bytes came last, of any frame.
+    /// When the connection last received any bytes.
     came: AtomicU64,
 }
 
 impl Pace {
-    /// Whether it holds room of `wanted` that others should rather have.
+    /// Whether the frame holds memory in a `wanted` pool and has stalled or missed its deadline.
     pub fn is_slow(&self, now: Duration, wanted: Parts) -> bool {
         if !wanted.meets(Parts::from_bits(self.parts.load(Ordering::Relaxed))) {
             return false;
@@ -93,12 +95,12 @@ impl Pace {
         !until.is_zero() && (stands || now >= until)
     }
 
-    /// Bytes came.
+    /// Records that bytes arrived at `now`.
     pub(crate) fn came(&self, now: Duration) {
         Self::set(&self.came, Some(now));
     }
 
-    /// When bytes came last, in milliseconds of the monotonic clock.
+    /// When bytes last arrived, in monotonic milliseconds.
     pub fn came_ms(&self) -> u64 {
         self.came.load(Ordering::Relaxed)
     }
@@ -118,7 +120,7 @@ pub struct Frame {
     pub peek: Peek,
     /// Header and body, without the length.
     pub bytes: Bytes,
-    /// What its buffer holds of the budget.
+    /// The budget reservation for the frame's buffer.
     pub admitted: Admitted,
 }
 
@@ -131,25 +133,25 @@ type Source = Either<OwnedReadHalf, ReadHalf<Encrypted>>;
 pub struct FrameReader {
     half: Source,
     buffer: BytesMut,
-    /// Bytes that the buffer may have: those that were admitted, or that need no admission.
+    /// Maximum length of `buffer`: the reserved bytes, or those that need no reservation.
     room: usize,
-    /// Bytes of the frame under way that were admitted, and what they hold.
+    /// Bytes reserved for the current frame. `shares` holds their permits.
     counted: usize,
     shares: Shares,
-    /// What the buffer holds if a frame was cut from it already.
+    /// The buffer's reservation, once a frame has been split from the buffer and shares it.
     shared: Admitted,
-    /// Bytes of the last frame with its length: the next is probably like it.
+    /// Size of the last frame, including its length prefix. Predicts the size of the next one.
     expected: usize,
     frame_max: usize,
     admission: Arc<Admission>,
     clock: Arc<dyn Clock>,
     pace: Arc<Pace>,
-    /// When the pace of the frame was noted first, and what had come when it was noted last.
+    /// When progress tracking began for this frame, and the buffer length at the last update.
     noted: Option<(Duration, usize)>,
 }
 
 impl FrameReader {
-    /// Reads from `half`; no frame may have more than `frame_max` bytes (or the limit of its api).
+    /// Creates a reader that rejects frames larger than `frame_max` or than their API's limit.
     pub(super) fn new(
         half: Source,
         frame_max: usize,
@@ -173,9 +175,8 @@ impl FrameReader {
         }
     }
 
-    /// Completes when the next frame has begun (true) or the peer has closed (false). May be
-    /// dropped: nothing is lost. `is_next`: its turn has come; otherwise what comes of it takes
-    /// nothing from others.
+    /// Waits for the first bytes of the next frame (true) or the end of the stream (false). Cancel
+    /// safe. If `is_next` is false, the request cannot start yet, so no budget is reserved for it.
     ///
     /// # Errors
     /// If the socket failed.
@@ -187,8 +188,9 @@ impl FrameReader {
         Ok(true)
     }
 
-    /// What has come of the next frame waits for its turn. If it is little, it gives back the room
-    /// of the buffer that it lies in; if it is more, it counts as one that does not go on.
+    /// Pauses reading while an earlier request finishes. Up to [`READ_MIN`] buffered bytes move to
+    /// a small buffer, which releases the reservation. With more, the frame counts as making no
+    /// progress, so the sweeper may evict the connection.
     pub fn stand(&mut self) {
         if self.buffer.len() > READ_MIN {
             self.note(0);
@@ -202,22 +204,22 @@ impl FrameReader {
         }
     }
 
-    /// Whether the buffer holds something of the budget.
+    /// Whether the buffer has a budget reservation.
     fn holds(&self) -> bool {
         !self.shares.is_empty() || self.shared.is_some()
     }
 
-    /// Its turn has come.
+    /// Clears the frame's deadline, after a pause or when the frame is complete.
     pub fn go_on(&mut self) {
         if self.noted.take().is_some() {
             Pace::set(&self.pace.until, None);
         }
     }
 
-    /// The next frame, which has begun.
+    /// Reads the rest of the frame that [`FrameReader::begun`] detected.
     ///
     /// # Errors
-    /// See [`FrameError`]. The connection is of no use afterwards.
+    /// See [`FrameError`]. The connection must be closed afterwards.
     pub async fn next(&mut self) -> Result<Frame, FrameError> {
         self.read_until(LENGTH_LEN).await?;
         let claimed = i32::from_be_bytes([
@@ -248,7 +250,7 @@ impl FrameReader {
         let bytes = self.buffer.split_to(len).freeze();
         self.room -= LENGTH_LEN + len;
         let admitted = if self.buffer.is_empty() {
-            // It would pin the memory of the request; the next one gets its own.
+            // Keeping the buffer would pin this request's memory. The next frame gets a new one.
             self.let_go();
             std::mem::take(&mut self.shared)
         } else {
@@ -261,7 +263,7 @@ impl FrameReader {
         }
     }
 
-    /// Reads the fixed header and checks the limit of its api.
+    /// Reads the fixed part of the header and checks the size limits.
     async fn peek(&mut self, len: usize) -> Result<Peek, FrameError> {
         let check = |max: usize| {
             if len > max {
@@ -276,10 +278,10 @@ impl FrameReader {
         Ok(peek)
     }
 
-    /// Reads until `end` bytes are in the buffer, and no more than are admitted.
+    /// Reads until the buffer has `end` bytes, reserving budget as needed.
     async fn read_until(&mut self, end: usize) -> Result<(), FrameError> {
         while self.buffer.len() < end {
-            // What begins behind another frame gets a buffer of its own: it pins that of the other.
+            // Move to a new buffer if this one is full or would pin an earlier frame's memory.
             if self.buffer.len() >= self.room || self.shared.is_some() {
                 self.grow(end).await?;
             }
@@ -291,7 +293,7 @@ impl FrameReader {
         Ok(())
     }
 
-    /// Notes the pace of a frame of `end` bytes that holds room and is not complete.
+    /// Updates [`Pace`] for an incomplete frame of `end` bytes, if it has a reservation.
     fn note(&mut self, end: usize) {
         if !self.holds() {
             return;
@@ -310,8 +312,8 @@ impl FrameReader {
         self.noted = Some((began, len));
     }
 
-    /// Reads once, up to what is admitted; the frame probably has `expected` bytes if it has not
-    /// begun. 0 is the end of the stream. May be dropped: nothing is lost.
+    /// Reads once, up to `room`. `expected` sizes the buffer if there is none yet. Returns 0 at the
+    /// end of the stream. Cancel safe.
     async fn fill(&mut self, expected: usize) -> io::Result<usize> {
         poll_fn(|cx| self.poll_fill(cx, expected)).await
     }
@@ -326,10 +328,10 @@ impl FrameReader {
         let left = self.room.saturating_sub(self.buffer.len());
         let read = pin!(self.half.read_buf(&mut (&mut self.buffer).limit(left))).poll(cx);
         match &read {
-            // An idle connection must not hold the room made for it.
+            // An idle connection must not hold a buffer or a reservation.
             Poll::Pending if self.buffer.is_empty() => self.let_go(),
             Poll::Ready(Ok(1..)) => self.pace.came(self.clock.monotonic()),
-            // Many TLS clients close without saying so. Frames show whether anything was cut off.
+            // Many TLS clients close without `close_notify`. The framing detects truncation anyway.
             Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
                 return Poll::Ready(Ok(0));
             }
@@ -338,9 +340,9 @@ impl FrameReader {
         read
     }
 
-    /// A buffer for a frame that has not begun: for all that it probably has, if there is room for
-    /// it. A large one gets its own buffer once its length is known: little is read before, as all
-    /// of that is copied.
+    /// Allocates the buffer for a frame of unknown length: `wanted` bytes if the budget has them
+    /// free, otherwise [`READ_MIN`]. A frame expected to exceed [`READ_AHEAD_MAX`] also starts
+    /// small, because these bytes are copied to its final buffer once its length is known.
     fn read_ahead(&mut self, wanted: usize) {
         self.room = READ_MIN;
         if (READ_MIN + 1..=READ_AHEAD_MAX).contains(&wanted)
@@ -353,7 +355,7 @@ impl FrameReader {
         self.buffer = BytesMut::with_capacity(self.room);
     }
 
-    /// Gives the empty buffer away.
+    /// Drops the buffer and releases `shares`.
     fn let_go(&mut self) {
         self.buffer = BytesMut::new();
         self.shares.clear();
@@ -361,11 +363,11 @@ impl FrameReader {
         self.room = 0;
     }
 
-    /// Makes room for a frame of `end` bytes, or for more of it, in a buffer of its own.
+    /// Reserves budget for all or more of a frame of `end` bytes, and gives it an unshared buffer.
     async fn grow(&mut self, end: usize) -> io::Result<()> {
         let len = self.buffer.len();
         if end > READ_MIN && self.counted <= len {
-            // While it waits it is not to blame for not going on.
+            // Start tracking progress. Waiting for the budget below does not count as a stall.
             self.note(end);
             let budget = &self.admission.budget;
             let step = budget.step(end, len, self.expected);
@@ -381,7 +383,7 @@ impl FrameReader {
             self.counted = if share.whole { end } else { step };
             self.shares.push(share);
         }
-        // One that is admitted whole has one buffer, whatever its size: nothing of it is copied.
+        // A fully reserved frame gets its final buffer now, so it is not copied again.
         let target = if self.counted >= end {
             end
         } else {

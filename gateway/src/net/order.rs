@@ -1,18 +1,20 @@
-//! The order in which requests of a connection take effect: that in which they were sent.
+//! Makes a connection's requests take effect in the order in which they were sent (`INV-W2`).
 //!
-//! Apache Kafka reads the next request of a connection when the one before it is answered. Here
-//! some kinds *overlap*: what they do has its place in the first stage, so that others of these
-//! kinds need not wait until it is durable, and share syncs with it. Every other kind stands
-//! *alone*: it begins when everything before it is settled, and nothing behind it is read until it
-//! is settled itself. Among those that overlap, what concerns the same keeps its order by
-//! [`crate::protocol::turns`].
+//! Apache Kafka reads a connection's next request only after it has responded to the last one.
+//! Here, requests of some APIs *overlap*: the stack's first stage fixes the order of their effects,
+//! so the next such request can start before they are durable and share their fsync. All other
+//! requests are *exclusive*: one starts after all earlier requests are *settled* (their responses
+//! are ready), and no later request is read until it is settled too.
+//!
+//! [`crate::protocol::turns`] orders overlapping requests for the same transactional ID, producer
+//! or group.
 
 use kafka_protocol::messages::ApiKey;
 use tokio::sync::watch;
 
 use crate::protocol::api::ADD_OF_BROKERS_FROM;
 
-/// Whether requests of this kind overlap.
+/// Whether requests of this API and version may overlap. All others are exclusive.
 pub fn overlaps(key: i16, version: i16) -> bool {
     match ApiKey::try_from(key) {
         Ok(
@@ -29,24 +31,24 @@ pub fn overlaps(key: i16, version: i16) -> bool {
     }
 }
 
-/// Where requests of a connection stand, as who orders them knows it.
+/// The reader's view of a connection's pipeline: decides when the next request may start.
 #[derive(Debug)]
 pub struct Line {
-    /// Requests that are ordered and have an answer.
+    /// Number of requests queued for a response so far.
     ordered: u64,
-    /// So many have to be settled before one that stands alone begins.
+    /// Number of requests that must be settled before an exclusive request starts.
     before_alone: u64,
-    /// So many before any begins.
+    /// Number of requests that must be settled before any request starts.
     before_any: u64,
     settled: watch::Receiver<u64>,
 }
 
-/// The same, as who answers them knows it.
+/// The writer's handle for counting settled requests, which [`Line`] waits on.
 #[derive(Debug)]
 pub struct Settled(watch::Sender<u64>);
 
 impl Line {
-    /// Of a new connection.
+    /// Creates the reader's and the writer's end for a new connection.
     pub fn new() -> (Self, Settled) {
         let (sender, settled) = watch::channel(0);
         let line = Self {
@@ -58,22 +60,22 @@ impl Line {
         (line, Settled(sender))
     }
 
-    /// Whether the next request may begin, if it overlaps.
+    /// Whether an overlapping request may start: no exclusive request is in flight.
     pub fn is_free(&self) -> bool {
         *self.settled.borrow() >= self.before_any
     }
 
-    /// Waits for that; false if nobody answers any more. May be dropped.
+    /// Waits until [`Line::is_free`] holds. Returns false if the writer has ended. Cancel safe.
     pub async fn free(&mut self) -> bool {
         self.reach(self.before_any).await
     }
 
-    /// Whether the next request may begin, if it stands alone.
+    /// Whether an exclusive request may start: all earlier responses are ready.
     pub fn is_settled(&self) -> bool {
         *self.settled.borrow() >= self.before_alone
     }
 
-    /// Waits for that; false if nobody answers any more. May be dropped.
+    /// Waits until [`Line::is_settled`] holds. Returns false if the writer has ended. Cancel safe.
     pub async fn settled(&mut self) -> bool {
         self.reach(self.before_alone).await
     }
@@ -85,7 +87,7 @@ impl Line {
             .is_ok()
     }
 
-    /// A request is ordered that has an answer; `later`: it is not there yet.
+    /// Counts a request that will get a response. `later` means that the response is not ready yet.
     pub fn add(&mut self, overlaps: bool, later: bool) {
         self.ordered += 1;
         if later {
@@ -98,7 +100,7 @@ impl Line {
 }
 
 impl Settled {
-    /// The next answer is there.
+    /// Records that the next response, in request order, is ready.
     pub fn add(&self) {
         self.0.send_modify(|settled| *settled += 1);
     }
@@ -125,7 +127,7 @@ mod tests {
         assert!(line.free().now_or_never().is_none());
         settled.add();
         assert_eq!(line.free().now_or_never(), Some(true));
-        // An answer that is there is waited for by nobody.
+        // A response that is ready immediately blocks no later request.
         line.add(false, false);
         assert!(line.is_free() && line.is_settled());
         line.add(true, true);

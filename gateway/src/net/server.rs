@@ -1,9 +1,9 @@
-//! Listeners and the accept loops.
+//! Listeners, accept loops and connection limits.
 //!
-//! A connection over a limit is closed at once: waiting would only move the queue into the
-//! kernel. An error of accept never ends a listener and never spins: when the process is out of
-//! descriptors, the loop pauses. One sweeper looks after idle and stuck connections of all
-//! listeners, instead of a timer per request.
+//! A connection that exceeds a limit is closed immediately, because waiting would only move the
+//! queue into the kernel. An accept error, such as running out of file descriptors, pauses the loop
+//! and never stops the listener. One *sweeper* task closes idle and stalled connections on all
+//! listeners, so requests need no timers.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -27,40 +27,40 @@ use crate::protocol::turns::Turns;
 use crate::security::{Security, SessionGuard};
 use crate::stack::Stack;
 
-/// Connections that the kernel holds until they are accepted.
+/// Connections that the kernel queues until they are accepted.
 const BACKLOG: i32 = 1024;
-/// Pause after an error of accept that will not go away by itself at once.
+/// Backoff after an accept error, so that the loop does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 const KEEPALIVE: Duration = Duration::from_mins(1);
-/// A drain waits this part of its time for a peer that takes nothing.
+/// The drain timeout divided by this is how long a drain waits for a client that is not reading.
 const DRAIN_STALL_PART: u32 = 4;
 
 /// A bound socket.
 #[derive(Debug)]
 pub struct Listener {
     socket: TcpListener,
-    /// The address that it got; never port 0.
+    /// The bound address, with the actual port if port 0 was requested.
     pub address: SocketAddr,
 }
 
 impl Listener {
-    /// Binds `address` (port 0 takes a free one). Must be called on a tokio runtime.
+    /// Binds `address` (port 0 picks a free port). Must be called on a tokio runtime.
     ///
     /// # Errors
-    /// What the operating system says, for example that the port is in use.
+    /// Any socket error, for example if the port is in use.
     pub fn bind(address: SocketAddr) -> io::Result<Self> {
         Self::bind_family(address, false)
     }
 
-    /// The same; with `only_v6`, `[::]` leaves the IPv4 port to another listener.
+    /// Like [`Listener::bind`]. With `only_v6`, `[::]` leaves the IPv4 port to another listener.
     pub(crate) fn bind_family(address: SocketAddr, only_v6: bool) -> io::Result<Self> {
         let socket = Socket::new(
             Domain::for_address(address),
             Type::STREAM,
             Some(Protocol::TCP),
         )?;
-        // A restart must not wait for connections of the last process to time out.
+        // A restart must not wait for the previous process's connections to leave `TIME_WAIT`.
         socket.set_reuse_address(true)?;
         if address.is_ipv6() && address.ip().is_unspecified() {
             socket.set_only_v6(only_v6)?;
@@ -73,14 +73,15 @@ impl Listener {
         Ok(Self { socket, address })
     }
 
-    /// Closes whatever connects, without end: clients come again instead of waiting.
+    /// Accepts and closes every connection, so that clients retry instead of hanging. Never
+    /// returns.
     pub(crate) async fn turn_away(&self, clock: &dyn Clock) {
         loop {
             self.accept(clock).await;
         }
     }
 
-    /// The next connection. An error only causes a pause.
+    /// Accepts the next connection, retrying with a backoff after errors.
     pub(crate) async fn accept(&self, clock: &dyn Clock) -> (TcpStream, SocketAddr) {
         loop {
             match self.socket.accept().await {
@@ -107,12 +108,12 @@ struct ServerShared {
     next_id: AtomicU64,
     tasks: TaskTracker,
     stop_accepting: CancellationToken,
-    /// How long a drain, once there is one, waits for a peer that takes nothing.
+    /// Write stall timeout during a drain. Set when the drain starts.
     drain_stall: OnceLock<Duration>,
     kill: CancellationToken,
 }
 
-/// Open connections; as many as the limit of connections.
+/// The open connections. Bounded by the connection limit.
 #[derive(Debug, Default)]
 struct Open {
     by_ip: HashMap<IpAddr, usize>,
@@ -131,7 +132,7 @@ impl Server {
         Self::start_secured(listeners, (stack, None), env, connection, limits)
     }
 
-    /// The same, with TLS and SASL on the listeners that have them.
+    /// Like [`Server::start`], with TLS and SASL on the listeners configured for them.
     pub(crate) fn start_secured(
         listeners: Vec<Listener>,
         (stack, security): (&Stack, Option<Arc<Security>>),
@@ -155,20 +156,21 @@ impl Server {
             let accept = accept(Arc::clone(&shared), listener.socket, index, stack.clone());
             shared.spawn("accept", accept);
         }
-        // Not one of the tasks that a drain waits for: it serves them to the end.
+        // Not tracked in `tasks`: a drain waits for those, and the sweeper must run until it ends.
         let sweep = Box::pin(sweep(Arc::clone(&shared)));
         drop(shared.env.runtime.spawn("sweep", sweep));
         Self { shared }
     }
 
-    /// Open connections.
+    /// The number of open connections.
     pub fn connections(&self) -> usize {
         self.shared.open.lock().activities.len()
     }
 
-    /// Stops accepting, lets every connection answer what it has ordered for at most `limit`,
-    /// then closes what is left. True if nothing was left. Whoever takes none of its answers for a
-    /// quarter of that is closed before.
+    /// Shuts down gracefully: stops accepting, waits up to `limit` for the responses to in-flight
+    /// requests, then closes the remaining connections. Returns true if none remained.
+    ///
+    /// A client that reads nothing for a quarter of `limit` is disconnected early.
     pub async fn drain(&self, limit: Duration) -> bool {
         let shared = &self.shared;
         shared.drain_stall.get_or_init(|| limit / DRAIN_STALL_PART);
@@ -192,7 +194,7 @@ impl ServerShared {
         drop(self.env.runtime.spawn(name, Box::pin(task)));
     }
 
-    /// Registers a connection; `None` if it is over a limit.
+    /// Registers a connection. Returns `None` if the total or per-IP limit is reached.
     fn admit(self: &Arc<Self>, ip: IpAddr) -> Option<Admitted> {
         let now = self.env.clock.monotonic();
         let mut open = self.open.lock();
@@ -217,7 +219,7 @@ impl ServerShared {
     }
 }
 
-/// An open connection's place in the tables; given up when dropped.
+/// Counts a connection against the connection limits until dropped.
 struct Admitted {
     server: Arc<ServerShared>,
     id: u64,
@@ -252,10 +254,10 @@ async fn accept(shared: Arc<ServerShared>, socket: TcpListener, index: usize, st
                 failing = false;
                 open(&shared, stream, peer, index, &stack);
             }
-            // The client gave up between its connect and our accept.
+            // The client disconnected before the connection was accepted.
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
             Err(error) => {
-                // Out of descriptors or memory: once per episode in the log, and no spinning.
+                // Out of file descriptors or memory. Log only the first failure in a row.
                 if !failing {
                     tracing::warn!(%error, "failed to accept a connection; retrying");
                 }
@@ -327,7 +329,7 @@ fn serve(
 }
 
 fn tune(stream: &TcpStream, send_buffer: Option<usize>) -> io::Result<()> {
-    // Answers are small and written whole: waiting for more only adds latency.
+    // Responses are written whole, so Nagle's algorithm would only add latency.
     stream.set_nodelay(true)?;
     let keepalive = TcpKeepalive::new()
         .with_time(KEEPALIVE)
@@ -388,7 +390,7 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let connect = || async { TcpStream::connect(address).await.unwrap() };
         let untouched = SockRef::from(&connect().await).send_buffer_size().unwrap();
-        // Linux takes twice what it is asked for.
+        // Linux doubles the requested size.
         for (asked, had) in [(Some(20_000), 40_000), (None, untouched)] {
             let stream = connect().await;
             tune(&stream, asked).unwrap();

@@ -1,4 +1,4 @@
-//! What the sweeper knows of a connection, and when it ends one.
+//! Tracks a connection's progress, so that the sweeper task can close idle and stalled ones.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -10,63 +10,63 @@ use crate::net::frame::Pace;
 use crate::protocol::admitted::Admitted;
 use crate::protocol::request_budget::{PARTS, Parts};
 
-/// Bytes by which answers must go on in [`PROGRESS_TIME`] while others wait for room.
+/// Bytes that a client must read per [`PROGRESS_TIME`] while other connections wait for memory.
 pub(super) const PROGRESS: usize = 64 * 1024;
 const PROGRESS_TIME: Duration = Duration::from_secs(5);
-/// Bytes of requests whose answers are not taken, from which on others that wait go first.
+/// A client that reads slowly is evicted for its request memory only if it holds at least this many
+/// bytes in a contended pool.
 const HOLDS_MIN: usize = 64 * 1024;
 
-/// What the sweeper sees of a connection.
+/// A connection's progress, updated by its reader and writer and checked by the sweeper.
 #[derive(Debug)]
 pub struct Activity {
-    /// Last frame, or bytes of an answer that the peer took, in milliseconds of the monotonic
-    /// clock.
+    /// When the last request arrived or the last write progressed, in monotonic milliseconds.
     last_ms: AtomicU64,
-    /// Since when a write makes no progress; 0 if none is under way.
+    /// When the current socket write began to wait, or 0 if there is none.
     blocked_since_ms: AtomicU64,
-    /// When the answers under way went on by [`PROGRESS`] bytes last; 0 if none are.
+    /// When the current batch of responses began or last advanced by [`PROGRESS`] bytes, or 0 if
+    /// there is none.
     slow_since_ms: AtomicU64,
-    /// Answers that are owed.
+    /// Number of responses not yet written.
     pub(super) owed: AtomicUsize,
-    /// Bytes of requests that stay counted until those are written, by the part of the budget
-    /// that they hold something of.
+    /// Bytes held by requests whose responses are not yet written, per pool of the request budget.
     holds: [AtomicUsize; PARTS],
-    /// The frame under way.
+    /// Progress of the request being received.
     pub(super) pace: Arc<Pace>,
-    /// No request will come any more.
+    /// Whether the reader task has ended.
     pub(super) read_ended: AtomicBool,
-    /// Ends the connection at once.
+    /// Closes the connection immediately.
     pub(super) kill: CancellationToken,
 }
 
-/// Why the sweeper ended a connection.
+/// Why the sweeper closed a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Eviction {
-    /// Nothing happened for too long.
+    /// There was no traffic for the idle timeout.
     Idle,
-    /// The peer does not take its answers.
+    /// The client is not reading its responses.
     Stuck,
-    /// The peer takes its answers too slowly while others wait for the room that they hold.
+    /// The client reads its responses too slowly while other connections wait for memory.
     Hoarding,
-    /// A request comes too slowly while others wait for the room that it holds.
+    /// A request is arriving too slowly while other connections wait for the memory it holds.
     Dribbling,
 }
 
-/// What somebody waits for.
+/// The memory budgets that some connection is waiting for.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Contended {
-    /// Room for answers.
+    /// Whether the response budget has waiters.
     pub answers: bool,
-    /// Room for requests.
+    /// The pools of the request budget that have waiters.
     pub requests: Parts,
 }
 
-/// Bytes of requests, by the part of the budget that they hold something of.
+/// Request bytes per pool of the request budget.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Holds([usize; PARTS]);
 
 impl Holds {
-    /// A request of `bytes` with this.
+    /// Attributes a request's `bytes` to every pool in which `admitted` has a reservation.
     pub(super) fn new(bytes: usize, admitted: &Admitted) -> Self {
         let each = admitted.parts().each();
         Self(each.map(|holds| if holds { bytes } else { 0 }))
@@ -80,7 +80,7 @@ impl Holds {
 }
 
 impl Activity {
-    /// A connection that begins at `now`; `kill` ends it.
+    /// Starts tracking a connection opened at `now`. Cancelling `kill` closes it.
     pub fn new(now: Duration, kill: CancellationToken) -> Self {
         Self {
             last_ms: AtomicU64::new(ms(now)),
@@ -94,13 +94,14 @@ impl Activity {
         }
     }
 
-    /// Cancelled when the connection is over.
+    /// A token that is cancelled when the connection closes.
     pub fn ending(&self) -> CancellationToken {
         self.kill.clone()
     }
 
-    /// Ends the connection if it is idle or stuck. One that is owed an answer is not idle, unless
-    /// its client has closed. `contended`: who holds room and does not go on makes way.
+    /// Closes the connection if it is idle, stalled, or slow while it holds `contended` memory, and
+    /// returns the reason. A connection with a pending response counts as idle only after its
+    /// reader has ended.
     pub fn sweep(
         &self,
         now: Duration,
@@ -137,14 +138,14 @@ impl Activity {
         self.last_ms.store(ms(now), Ordering::Relaxed);
     }
 
-    /// Requests hold this much more.
+    /// Attributes request memory to this connection.
     pub(super) fn hold(&self, more: Holds) {
         for (sum, bytes) in self.holds.iter().zip(more.0) {
             sum.fetch_add(bytes, Ordering::Relaxed);
         }
     }
 
-    /// They hold this much less.
+    /// Reverses [`Activity::hold`].
     pub(super) fn release(&self, less: Holds) {
         for (sum, bytes) in self.holds.iter().zip(less.0) {
             sum.fetch_sub(bytes, Ordering::Relaxed);
@@ -177,7 +178,7 @@ mod tests {
         let activity = Activity::new(at(100), CancellationToken::new());
         let evicted = |now| activity.sweep(at(now), IDLE, IDLE, Contended::default());
         assert_eq!(evicted(699), None);
-        // A part of a frame.
+        // A partial frame counts as activity.
         activity.pace.came(at(650));
         assert_eq!(evicted(1249), None);
         activity.touch(at(1200));

@@ -1,16 +1,17 @@
-//! One connection: two tasks, frames in, answers out, strictly in request order.
+//! A client connection: a reader task and a writer task, with responses in request order.
 //!
-//! The reader cuts a frame, awaits the first stage of the stack (the request is *ordered*), and
-//! puts the outcome into a bounded queue; only then it reads on. A request of a kind that stands
-//! alone ([`crate::net::order`]) begins when everything before it is settled, and the next frame is
-//! read when it is settled: what waits long keeps nothing behind it in memory. The writer awaits
-//! the answers in that order, adds whatever else is ready, and writes it in one vectored write;
-//! what is in files is sent by other threads ([`Senders`]). A full queue stops the reader, and that
-//! stops the client. Whatever ends a connection, a first stage that has begun is finished, and
-//! nothing that was ordered is cancelled.
+//! The reader reads a frame, awaits the stack's first stage (after which the request is *ordered*),
+//! and puts the result in a bounded queue before it reads the next frame. A full queue blocks the
+//! reader, which applies backpressure to the client. An exclusive request ([`crate::net::order`])
+//! also blocks the reader until its response is ready, so later requests do not pile up in memory
+//! during a long wait.
 //!
-//! A request that cannot be answered closes the connection, after the answers to those before it;
-//! a half-closed socket still gets the answers it is owed.
+//! The writer awaits the oldest response, adds any following ones that are ready, and sends them in
+//! one vectored write. Separate threads ([`Senders`]) send data that is still in files.
+//!
+//! A disconnect never interrupts a first stage or cancels an ordered request (`INV-W2`). If no
+//! response is possible for a request, the connection closes after the earlier responses are sent.
+//! A half-closed socket still receives its pending responses.
 
 mod activity;
 mod outgoing;
@@ -51,29 +52,29 @@ use crate::protocol::request_budget::{Admission, ByteBudget};
 use crate::protocol::wire::codec::{self, EncodedReply};
 use crate::stack::{Ordered, Stack};
 
-/// Requests of one connection that are ordered and not yet answered; more are not read.
+/// Maximum number of queued responses per connection. At the limit, the reader stops reading.
 pub const PIPELINE_MAX: usize = 16;
-/// The writer adds no further answer to a write of this many bytes.
+/// The writer stops adding responses to a write once it has this many bytes.
 const WRITE_TARGET: usize = 256 * 1024;
 
 /// What all connections share.
 #[derive(Debug, Clone)]
 pub struct Shared {
-    /// Time.
+    /// The clock for timeouts and latency metrics.
     pub clock: Arc<dyn Clock>,
-    /// Counters.
+    /// The broker's metrics.
     pub metrics: Arc<Metrics>,
-    /// Bytes of requests in memory.
+    /// Memory budget for requests.
     pub budget: ByteBudget,
-    /// Bytes of large answers in memory.
+    /// Memory budget for large responses.
     pub answers: AnswerBudget,
-    /// Largest frame, in bytes.
+    /// Maximum request size in bytes.
     pub frame_max: usize,
-    /// Sends what is in files.
+    /// Threads that send response data from files.
     pub senders: Senders,
-    /// Bounds the lines about connections that are closed for what they sent.
+    /// Rate limit for logging connections that are closed because of a bad request.
     pub log_limit: Arc<LogLimit>,
-    /// Readers stop at the next frame boundary.
+    /// Cancelled at shutdown, after which readers accept no more requests.
     pub drain: CancellationToken,
 }
 
@@ -148,7 +149,7 @@ impl Shared {
 
 fn closed(context: &ConnectionContext, shared: &Shared, reason: &CloseReason) {
     if *reason == CloseReason::Over {
-        // Why it is over was said, or it went away.
+        // The client disconnected, or the reason has already been logged.
         return;
     }
     shared.metrics.connections_aborted.inc();
@@ -170,14 +171,14 @@ fn is_disconnect(error: &io::Error) -> bool {
     )
 }
 
-/// An outcome whose answer is owed.
+/// An ordered request, queued for the writer to send its response.
 struct Owed {
     ordered: Ordered,
-    /// Bytes of the request that stay counted until the answer is written.
+    /// Request bytes attributed to this connection until the response is written.
     holds: Holds,
 }
 
-/// The same once its turn has come, and what it holds besides.
+/// A request that the writer has dequeued, with its response and its memory reservation.
 struct Pending {
     answer: Answer,
     version: i16,
@@ -198,7 +199,7 @@ impl Pending {
             Staged::Now(response) => Answer::Ready(Ok(response)),
             Staged::Later(answer) | Staged::Parked(answer) => Answer::Later(answer),
             Staged::Close(reason) => Answer::Ready(Err(reason)),
-            // The reader keeps requests without an answer to itself.
+            // The reader never queues a request that has no response (acks=0).
             Staged::Silent | Staged::Unsaid(_) => Answer::Ready(Err(CloseReason::Internal)),
         };
         Self {
@@ -211,7 +212,7 @@ impl Pending {
         }
     }
 
-    /// Waits until the answer is there. May be dropped.
+    /// Waits until the response is ready. Cancel safe.
     async fn settle(&mut self) {
         if let Answer::Later(answer) = &mut self.answer {
             self.answer = Answer::Ready(second_stage(answer).await);
@@ -219,7 +220,7 @@ impl Pending {
     }
 }
 
-/// Answers that go out in one write, and the bytes of both budgets that they give back.
+/// Responses sent in one write, with the request and response memory that is released afterwards.
 #[derive(Default)]
 struct Batch {
     out: Outgoing,
@@ -283,11 +284,11 @@ impl Writer {
                 tracing::info!(conn = self.context.id, peer, %error, "connection closed");
             }
         }
-        // The reader must not wait for a frame that nobody would answer.
+        // Stop the reader too, since no more responses can be sent.
         kill.cancel();
     }
 
-    /// Answers until the reader has ended and nothing is owed, or the connection fails.
+    /// Sends responses until the reader has ended and the queue is empty, or the connection fails.
     async fn answer_all(&mut self) -> io::Result<()> {
         let mut held: Option<Pending> = None;
         loop {
@@ -320,7 +321,7 @@ impl Writer {
         }
     }
 
-    /// Adds an answer to the batch; false if the connection is over.
+    /// Encodes a response into the batch. Returns false if the connection must close.
     fn encode(&mut self, settled: Pending) -> bool {
         let now = self.shared.clock.monotonic();
         if let Some(timing) = settled.timing {
@@ -352,7 +353,7 @@ impl Writer {
         }
     }
 
-    /// Writes the batch and gives back what it held.
+    /// Writes the batch and releases its memory reservations.
     async fn write(&mut self) -> io::Result<()> {
         let mut progress = 0;
         self.activity.slow(Some(self.shared.clock.monotonic()));
@@ -379,7 +380,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes what the socket takes at once, or prepares the next piece.
+    /// Writes as much as the socket accepts and returns the byte count. Returns 0 if it only loaded
+    /// file data into memory.
     async fn write_some(&mut self) -> io::Result<usize> {
         let (out, senders) = (&mut self.batch.out, &self.shared.senders);
         let half = match &mut self.half {
@@ -404,7 +406,7 @@ impl Writer {
         match &mut self.half {
             Sink::Plain(half) => match Arc::get_mut(half) {
                 Some(half) => half.shutdown().await,
-                // Dropping the half does the same.
+                // Dropping the write half also shuts it down.
                 None => Ok(()),
             },
             Sink::Encrypted(half) => {

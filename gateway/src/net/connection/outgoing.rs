@@ -1,4 +1,4 @@
-//! What goes out of a connection next, piece by piece.
+//! A connection's write buffer: response segments that are in memory or in files.
 
 use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, BorrowedFd};
@@ -11,16 +11,16 @@ use tokio::net::TcpStream;
 
 use crate::protocol::wire::segment::Segment;
 
-/// Slices of one vectored write.
+/// Maximum number of slices in one vectored write.
 const SLICES_MAX: usize = 64;
 
-/// Pieces in order, and how far they are written.
+/// The segments to send, in order, and the write position.
 #[derive(Debug, Default)]
 pub(super) struct Outgoing {
     segments: Vec<Segment>,
-    /// The first that is not written.
+    /// Index of the first segment that is not completely written.
     next: usize,
-    /// Bytes that were sent from files and are not counted yet.
+    /// Bytes sent from files and not yet added to the metrics.
     pub(super) from_files: u64,
 }
 
@@ -38,19 +38,18 @@ impl Outgoing {
         self.next >= self.segments.len()
     }
 
-    /// Whether the next piece is in a file.
+    /// Whether the next segment is a file range.
     pub(super) fn is_in_file(&self) -> bool {
         matches!(self.segments.get(self.next), Some(Segment::File(_)))
     }
 
-    /// Writes pieces in memory, up to the next one in a file; something at least.
+    /// Writes at least one byte of the in-memory segments that precede the next file range.
     pub(super) async fn write(&mut self, socket: &TcpStream) -> io::Result<usize> {
         let write = || self.write_now(socket.as_fd());
         socket.async_io(Interest::WRITABLE, write).await
     }
 
-    /// Of what comes next, writes or sends what the socket takes at once. Blocks while the disk is
-    /// read.
+    /// Writes the next segments without waiting for the socket. May block on the disk.
     pub(super) fn send_now(&mut self, socket: BorrowedFd<'_>) -> io::Result<usize> {
         let Some(Segment::File(range)) = self.segments.get_mut(self.next) else {
             return self.write_now(socket);
@@ -72,7 +71,7 @@ impl Outgoing {
         }
     }
 
-    /// Asks the disk for all uncached pieces at once. Sending would wait for each in turn.
+    /// Starts read-ahead for all uncached file ranges. Sending would wait for each in turn.
     pub(super) fn read_ahead(&self) {
         let ranges = self
             .segments
@@ -85,7 +84,8 @@ impl Outgoing {
         FileRange::read_ahead_if_cold(ranges);
     }
 
-    /// Reads the next pieces that are in files into memory, until they make `bytes`. Blocks.
+    /// Reads the next file ranges into memory until at least `bytes` are loaded. Blocks on the
+    /// disk.
     pub(super) fn load(&mut self, mut bytes: usize) -> io::Result<()> {
         for segment in self.segments.iter_mut().skip(self.next) {
             if let (Segment::File(range), 1..) = (&segment, bytes) {
@@ -96,7 +96,7 @@ impl Outgoing {
         Ok(())
     }
 
-    /// Like [`Outgoing::write`], to a stream that buffers. It is flushed after the last piece.
+    /// Like [`Outgoing::write`], for a TLS stream. Flushes it after the last segment.
     pub(super) async fn encrypt(
         &mut self,
         to: &mut (impl AsyncWrite + Unpin),
@@ -120,7 +120,7 @@ impl Outgoing {
         pieces.map(|bytes| IoSlice::new(bytes)).collect()
     }
 
-    /// Takes `written` bytes off the pieces in memory.
+    /// Advances the write position by `written` bytes of in-memory segments.
     fn advance(&mut self, mut written: usize) -> io::Result<()> {
         if written == 0 {
             return Err(io::ErrorKind::WriteZero.into());
@@ -136,7 +136,7 @@ impl Outgoing {
         Ok(())
     }
 
-    /// What is written is let go at once: it may be a large piece of a log, or hold a file open.
+    /// Drops the written segment immediately, because it may pin a large buffer or an open file.
     fn let_go(&mut self) {
         if let Some(segment) = self.segments.get_mut(self.next) {
             *segment = Bytes::new().into();
@@ -145,7 +145,7 @@ impl Outgoing {
     }
 }
 
-/// Whether the system cannot send from this file at all: some network file systems.
+/// Whether the file does not support zero-copy sends, as on some network file systems.
 fn is_unable(error: &io::Error) -> bool {
     use io::ErrorKind::{InvalidInput, Unsupported};
     matches!(error.kind(), InvalidInput | Unsupported)

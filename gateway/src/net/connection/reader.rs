@@ -1,4 +1,4 @@
-//! The reading side of a connection: frames in, requests ordered one after the other.
+//! A connection's reader task: reads requests and runs their first stages one at a time.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,9 +19,9 @@ use crate::stack::{RawRequest, Stack};
 /// What the reader waits for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Until {
-    /// The next request may be read.
+    /// No exclusive request is in flight, so the next request may be read.
     Free,
-    /// A request that stands alone may begin.
+    /// All earlier requests have finished, so an exclusive request may start.
     Settled,
 }
 
@@ -31,7 +31,8 @@ pub(super) struct Reader {
     pub(super) stack: Stack,
     pub(super) outcomes: mpsc::Sender<Owed>,
     pub(super) line: Line,
-    /// Requests without an answer that may fail yet; as many as the budget of bytes admits.
+    /// In-flight Produce requests with acks=0. If one fails, the connection is closed. Bounded by
+    /// the request memory budget.
     pub(super) unsaid: FuturesUnordered<BoxFuture<'static, Option<CloseReason>>>,
     pub(super) shared: Shared,
     pub(super) activity: Arc<Activity>,
@@ -56,7 +57,7 @@ impl Reader {
         self.activity.read_ended.store(true, Ordering::Relaxed);
     }
 
-    /// The next frame; `None` when there are to be no more.
+    /// Reads the next frame. Returns `None` on end of stream, eviction or shutdown.
     async fn frame(&mut self) -> Result<Option<Frame>, FrameError> {
         if !self.begun().await? {
             return Ok(None);
@@ -72,13 +73,13 @@ impl Reader {
         tokio::select! {
             biased;
             () = self.activity.kill.cancelled() => Ok(None),
-            // A part of a frame is no request yet.
+            // A partly received request has not started, so shutdown may discard it.
             () = self.shared.drain.cancelled() => Ok(None),
             frame = self.frames.next() => frame.map(Some),
         }
     }
 
-    /// Waits until a frame has begun; false when there are to be no more.
+    /// Waits for the first bytes of the next frame. Returns false if the reader must stop.
     async fn begun(&mut self) -> Result<bool, FrameError> {
         loop {
             let is_next = self.line.is_free();
@@ -94,7 +95,7 @@ impl Reader {
         }
     }
 
-    /// Waits for requests that came before; false when the connection is over.
+    /// Waits for earlier requests (`INV-W2`). Returns false if the reader must stop.
     async fn wait(&mut self, until: Until) -> bool {
         loop {
             let line = &mut self.line;
@@ -111,7 +112,7 @@ impl Reader {
             let answered = async {
                 match until {
                     Until::Free => line.free().await,
-                    // What has no answer is waited for beside it.
+                    // Only acks=0 requests remain, and the `select!` below awaits those.
                     Until::Settled if is_settled => std::future::pending().await,
                     Until::Settled => line.settled().await,
                 }
@@ -130,7 +131,7 @@ impl Reader {
         }
     }
 
-    /// Whether the connection goes on behind a request without an answer.
+    /// Whether the connection stays open after an acks=0 request finishes. Logs a failure.
     fn is_well(&self, outcome: Option<&CloseReason>) -> bool {
         if let Some(reason) = outcome {
             closed(&self.context, &self.shared, reason);
@@ -138,7 +139,8 @@ impl Reader {
         outcome.is_none()
     }
 
-    /// Runs the first stage and queues its outcome; false when the connection is over.
+    /// Runs the first stage and queues the result for the writer. Returns false if the reader must
+    /// stop. A disconnect does not cancel the first stage (`INV-W2`).
     async fn order(&mut self, frame: Frame) -> bool {
         let received = self.shared.clock.monotonic();
         self.activity.touch(received);

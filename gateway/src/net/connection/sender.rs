@@ -1,8 +1,8 @@
-//! Sends answers of which pieces are in files: the kernel takes them from the page cache.
+//! Threads that send the file-backed segments of responses straight from the page cache.
 //!
-//! What is not there is read from the disk within the call, so threads of their own make it and no
-//! async worker. They wait for a peer for a moment only, and only while nobody else has something
-//! to send: a socket that takes nothing is left to its connection.
+//! On a cache miss the system call blocks on the disk, so it must not run on an async worker. A
+//! thread waits for a full socket only briefly, and only if it has no other job. After that, the
+//! connection's writer task does the waiting.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -18,20 +18,19 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::outgoing::Outgoing;
 
-/// Threads.
 const THREADS: usize = 2;
-/// Answers that may wait for one thread; more wait where they are asked.
+/// Queue capacity of each thread. When the queue is full, writers wait.
 const JOBS_MAX: usize = 256;
-/// How long a thread with nothing else to do waits for a peer to take more: to go by way of its
-/// connection costs some 0.1 ms for each fill of the socket.
+/// How long an otherwise idle thread waits for a full socket to become writable. Returning the job
+/// to the writer task costs about 0.1 ms each time the socket buffer fills.
 const PATIENCE: Timespec = Timespec {
     tv_sec: 0,
     tv_nsec: 1_000_000,
 };
-/// After so many bytes others come first.
+/// A job returns after this many bytes, so that other connections are not starved.
 const TURN: usize = 4 << 20;
 
-/// The threads; clones share them, and they end with the last one.
+/// A handle to the sender threads, which exit when the last clone is dropped.
 #[derive(Debug, Clone)]
 pub struct Senders(Arc<Inner>);
 
@@ -41,7 +40,7 @@ struct Inner {
     turn: AtomicUsize,
 }
 
-/// Something to send, and who is told how far it came.
+/// Segments to send, and the channel that returns them with the number of bytes sent.
 #[derive(Debug)]
 struct Job {
     half: Option<Arc<OwnedWriteHalf>>,
@@ -54,7 +53,7 @@ impl Senders {
     pub fn new(runtime: &dyn Runtime) -> Self {
         let threads = (0..THREADS).map(|n| {
             let (jobs, queue) = mpsc::channel(JOBS_MAX);
-            // Ends with the last sender.
+            // The thread exits when its queue is closed.
             drop(runtime.spawn_io(&format!("send-{n}"), Box::pin(run(queue))));
             jobs
         });
@@ -64,9 +63,9 @@ impl Senders {
         }))
     }
 
-    /// Sends what the socket takes at once, and returns how many bytes went. Without a socket, it
-    /// reads the next pieces into memory, for TLS. When this is dropped, what was under way goes on
-    /// until the socket takes no more.
+    /// Sends as much as the socket accepts and returns the byte count. Without a socket, loads the
+    /// next file segments into memory for TLS. If the future is dropped, a job that has started
+    /// still runs to its end.
     pub(super) async fn send(
         &self,
         half: Option<Arc<OwnedWriteHalf>>,
@@ -100,7 +99,7 @@ async fn run(mut jobs: mpsc::Receiver<Job>) {
             Some(half) => send((**half).as_ref(), &mut out, || jobs.is_empty()),
             None => out.load(TURN).map(|()| 0),
         };
-        // First, so that whoever waits is the only one that has it again.
+        // Drop this before replying, so that the writer is the socket's only owner again.
         drop(half);
         // The connection may have ended.
         done.send((out, sent)).unwrap_or_default();
@@ -117,7 +116,8 @@ fn send(socket: &TcpStream, out: &mut Outgoing, alone: impl Fn() -> bool) -> io:
                 waited = true;
                 continue;
             }
-            // Once more, so that its connection hears when it takes more.
+            // Retry through tokio, so that it clears the socket's readiness and wakes the writer
+            // only when the socket is writable again.
             more = socket.try_io(Interest::WRITABLE, || out.send_now(socket.as_fd()));
         }
         match more {
@@ -132,7 +132,7 @@ fn send(socket: &TcpStream, out: &mut Outgoing, alone: impl Fn() -> bool) -> io:
     Ok(sent)
 }
 
-/// Whether the socket takes more within [`PATIENCE`].
+/// Whether the socket becomes writable within [`PATIENCE`].
 fn takes_soon(socket: &TcpStream) -> bool {
     let mut ready = [PollFd::new(socket, PollFlags::OUT)];
     rustix::event::poll(&mut ready, Some(&PATIENCE)).is_ok_and(|ready| ready > 0)

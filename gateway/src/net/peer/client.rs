@@ -1,4 +1,4 @@
-//! Outgoing connections: one to each broker, made when it is first needed.
+//! Outgoing connections to other brokers: one per broker, opened on first use.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,7 +20,7 @@ use super::handshake::{HANDSHAKE_MAX, Identity, Stream};
 use super::{FRAME_MAX, SILENCE_MAX, read_body, read_head, within, write_frame};
 use crate::broker::{PeerError, PeerTransport};
 
-/// Requests that wait to be written to one broker.
+/// Maximum number of requests queued for one broker.
 const QUEUE_MAX: usize = 4096;
 
 type Reply = oneshot::Sender<Result<Bytes, PeerError>>;
@@ -34,7 +34,7 @@ struct Connection {
     calls: mpsc::Sender<Call>,
 }
 
-/// The transport over TCP.
+/// The TCP implementation of [`PeerTransport`].
 #[derive(Debug)]
 pub(crate) struct PeerClient {
     env: Env,
@@ -123,12 +123,12 @@ async fn run(
     let error = PeerError::NotSent(format!("the connection to {address} failed: {error}"));
     calls.close();
     while let Some((_, reply)) = calls.recv().await {
-        // The caller may have given up.
+        // The caller may have stopped waiting.
         reply.send(Err(error.clone())).unwrap_or_default();
     }
 }
 
-/// The handshake that follows authenticates the other broker, so any certificate will do.
+/// Accepts any certificate, because the peer handshake that follows authenticates the other broker.
 fn connector() -> io::Result<TlsConnector> {
     let mut verifier = Verifier::new(Some(Vec::new()));
     verifier.checks_chain = false;
@@ -139,7 +139,7 @@ fn connector() -> io::Result<TlsConnector> {
     Ok(Arc::new(config.with_no_client_auth()).into())
 }
 
-/// Writes requests and reads responses until the connection fails or is no longer wanted.
+/// Writes requests and reads responses until the connection fails or `calls` is closed.
 async fn exchange(
     clock: &dyn Clock,
     stream: impl Stream,

@@ -1,9 +1,9 @@
-//! Mutual authentication with the cluster's secret: each end sends a random challenge, and proves
-//! with an HMAC over both that it knows the secret. The connecting end goes first, so a stranger
-//! learns nothing.
+//! Mutual authentication of brokers with the cluster secret. Each side sends a random challenge and
+//! proves that it knows the secret with an HMAC over both challenges. The client sends its proof
+//! first, so an unauthenticated client never receives an HMAC.
 //!
-//! With TLS the HMAC also covers keying material of that very connection (RFC 5705). Nobody can
-//! relay it, so the certificate needs no check.
+//! With TLS, the HMAC also covers keying material exported from the connection (RFC 5705). A man in
+//! the middle cannot relay such a proof, so the certificate needs no verification.
 
 use std::io;
 use std::time::Duration;
@@ -22,13 +22,13 @@ pub(super) const HANDSHAKE_MAX: Duration = Duration::from_secs(3);
 /// The largest frame before authentication.
 const UNTRUSTED_MAX: usize = 1024;
 
-/// This end of a connection.
+/// This broker's credentials for one connection.
 #[derive(Debug, Clone)]
 pub(super) struct Identity {
     cluster_id: String,
     broker: i32,
     secret: Secret,
-    /// Empty without TLS.
+    /// TLS channel binding (exported keying material). Empty without TLS.
     binding: Vec<u8>,
 }
 

@@ -1,8 +1,8 @@
-//! Connections between brokers, on a port of their own.
+//! Inter-broker connections, on a dedicated port.
 //!
-//! A frame is a 32-bit length, a 64-bit request id and JSON. Responses come in any order, so one
-//! waiting request delays no other. Both ends authenticate first, inside TLS if the connecting
-//! broker begins with it.
+//! A frame is a 32-bit length, a 64-bit request ID and a JSON body. Responses may arrive in any
+//! order, so a slow request does not delay others. Both sides authenticate first, inside TLS if the
+//! connecting broker starts a TLS handshake.
 
 mod client;
 mod handshake;

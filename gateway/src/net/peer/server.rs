@@ -1,4 +1,5 @@
-//! Incoming connections. They have their own memory budget, so clients cannot block them.
+//! Incoming connections from other brokers. They have their own memory budget, so Kafka clients
+//! cannot starve them.
 
 use std::collections::VecDeque;
 use std::io;
@@ -19,11 +20,12 @@ use super::{FRAME_MAX, SILENCE_MAX, read_body, read_head, within, write_frame};
 use crate::broker::Broker;
 use crate::net::server::Listener;
 
-/// Connections that have not authenticated yet. One more closes the oldest.
+/// Maximum number of unauthenticated connections. At the limit, a new one evicts the oldest.
 const HANDSHAKES_MAX: usize = 256;
-/// The first byte from a TLS client. That of a frame is 0.
+/// The first byte of a TLS handshake. A plaintext peer handshake starts with 0.
 const TLS_HANDSHAKE: u8 = 0x16;
-/// KiB of requests that are being served, from all brokers. Each counts as at least 1.
+/// Memory budget in KiB for in-flight requests from all brokers. A request counts as at least 1
+/// KiB.
 const BUDGET_KIB: usize = 2 * FRAME_MAX / 1024;
 
 #[derive(Debug)]
@@ -34,7 +36,7 @@ struct Server {
     logged: Mutex<Told>,
 }
 
-/// Serves the other brokers until `stop`.
+/// Serves the other brokers until `stop` is cancelled.
 pub(crate) async fn serve(
     listener: Listener,
     broker: Arc<Broker>,
@@ -48,7 +50,7 @@ pub(crate) async fn serve(
         budget: Arc::new(Semaphore::new(BUDGET_KIB)),
         logged: Mutex::default(),
     });
-    // Oldest first. Dropping one ends its handshake.
+    // Oldest first. Dropping a sender aborts its handshake.
     let mut handshakes: VecDeque<oneshot::Sender<()>> = VecDeque::new();
     while let Some((stream, address)) = stop.run_until_cancelled(listener.accept(&*env.clock)).await
     {
@@ -61,7 +63,7 @@ pub(crate) async fn serve(
         let (server, stop) = (server.clone(), stop.clone());
         let task = async move {
             let served = stop.run_until_cancelled(server.connection(stream, evicted));
-            // A broker that stops or is killed just closes its connections.
+            // Log only protocol errors: a disconnect is normal when a broker stops or is killed.
             if let Some(Err(error)) = served.await
                 && error.kind() == io::ErrorKind::Other
                 && server
@@ -112,7 +114,7 @@ impl Server {
             ))),
         };
         let (reader, mut writer) = tokio::io::split(stream);
-        // Bounded by the budget: each response holds its request's share.
+        // Bounded by the budget, because each response holds its request's permit.
         let (respond, mut responses) = mpsc::unbounded_channel::<(u64, Option<Bytes>, _)>();
         let read = async {
             let mut reader = BufReader::new(reader);
