@@ -1,4 +1,5 @@
-//! The append path under the partition lock: lead, order, dedupe, queue.
+//! The append path: checks a batch's epoch, sequence and transaction, assigns its offsets and
+//! queues it for the store, all under the partition lock (`INV-P1`).
 
 use std::sync::Arc;
 
@@ -17,9 +18,9 @@ use crate::protocol::admitted::Admitted;
 pub struct Appended {
     /// Offset of its first record.
     pub base_offset: i64,
-    /// First offset of the log.
+    /// The log start offset.
     pub log_start: i64,
-    /// For a duplicate, the largest timestamp of the batch that is answered for.
+    /// For a duplicate, the largest timestamp of the original batch.
     pub duplicate_of: Option<i64>,
 }
 
@@ -28,17 +29,17 @@ pub struct Appended {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SequenceReused;
 
-/// An append after its first stage.
+/// The result of an append, which may still be pending.
 #[derive(Debug)]
 pub enum Ticket {
-    /// Decided.
+    /// The result is already known.
     Ready(Result<Appended, AppendError>),
-    /// Queued: the answer comes when the commit is known.
+    /// The result arrives when the write or the leadership check completes.
     Queued(oneshot::Receiver<Result<Appended, AppendError>>),
 }
 
 impl Ticket {
-    /// The answer. A lane that ended without one may have appended the batch.
+    /// Waits for the result. If the sending task has stopped, the batch may have been appended.
     pub async fn outcome(self) -> Result<Appended, AppendError> {
         match self {
             Self::Ready(outcome) => outcome,
@@ -48,15 +49,15 @@ impl Ticket {
 }
 
 impl Partition {
-    /// Classifies `batch` and queues it for commit. Order of calls is order in the log. The batch
-    /// was validated before. What `admitted` counts stays counted until the commit is known. It
-    /// opens no transaction.
+    /// Checks a validated batch against the producer state and queues it. Batches enter the log in
+    /// call order. `admitted`, the request's share of the memory budget, is held until the write
+    /// completes. The batch may not open a transaction.
     pub fn append(self: &Arc<Self>, batch: &Batch, admitted: Admitted) -> Ticket {
         self.append_opening(batch, Opening::None, admitted)
     }
 
-    /// As [`Partition::append`], for a batch that may open a transaction. A sequence number that
-    /// is reused after an abort is out of order.
+    /// Like [`Partition::append`], for a batch that may open a transaction. A sequence number that
+    /// is reused after an abort is reported as out of order.
     pub fn append_opening(
         self: &Arc<Self>,
         batch: &Batch,
@@ -67,7 +68,7 @@ impl Partition {
         ticket.unwrap_or(Ticket::Ready(Err(AppendError::OutOfOrderSequence)))
     }
 
-    /// As [`Partition::append_opening`], but reports a reused sequence number as such.
+    /// Like [`Partition::append_opening`], but returns [`SequenceReused`] for a reused sequence.
     pub(crate) fn produce(
         self: &Arc<Self>,
         batch: &Batch,
@@ -77,7 +78,7 @@ impl Partition {
         let append_ms = self.deps.env.clock.wall_ms();
         let header = batch.header();
         let mut state = self.state.lock();
-        // Under the lock: what is ordered behind the publication of a fence is refused by it.
+        // Checked under the lock, so a fence rejects every batch ordered after it (`INV-T4`).
         let fences = &self.deps.fences;
         if fences.is_stale(header.producer_id, header.producer_epoch) {
             return Ok(Ticket::Ready(Err(AppendError::StaleEpoch)));
@@ -88,7 +89,7 @@ impl Partition {
             ..BatchMeta::from_header(stamped.header(), append_ms, None)
         };
         if let Err(error) = state.may_append() {
-            // It will come again: until then nothing that was sent behind it may take its place.
+            // The client will retry, and its later in-flight batches must not overtake this one.
             state.producers.redirect(&meta);
             return Ok(Ticket::Ready(Err(error)));
         }
@@ -105,7 +106,7 @@ impl Partition {
             verdict,
             Verdict::Accept | Verdict::OutOfOrder | Verdict::InvalidTxnState
         );
-        // Behind repetition and epoch, before the sequence, as Kafka orders them.
+        // Kafka checks the transaction after duplicates and the epoch, but before the sequence.
         if goes_on && let Err(reason) = state.may_open(&meta, opening) {
             if reason == AppendError::Unverified {
                 state.producers.refuse(&meta);
@@ -135,10 +136,8 @@ impl Partition {
         })
     }
 
-    /// A refusal that rests on what this broker knows of the producer and ends the producer's
-    /// session. A broker that was taken over knows too little, and has nothing to refuse: whether
-    /// it still leads is found out before the answer. What `admitted` counts stays counted until
-    /// then.
+    /// Rejects a batch with an error that ends the producer's session. A replaced leader has stale
+    /// producer state, so leadership is confirmed first. `admitted` is held until then.
     pub(super) fn refuse(self: &Arc<Self>, reason: AppendError, admitted: Admitted) -> Ticket {
         self.if_leader(Ticket::Ready(Err(reason)), admitted)
     }
@@ -153,7 +152,7 @@ impl Partition {
             let led = store.acquire(partition.id, partition.epoch()).await;
             let outcome = led.map_err(AppendError::from).and(outcome);
             drop(admitted);
-            // A client that went away is not waiting.
+            // The client may have disconnected.
             answer.send(outcome).unwrap_or_default();
         });
         drop(self.deps.env.runtime.spawn("confirm-leader", task));
@@ -210,7 +209,7 @@ impl Partition {
         self.hand_over(state, work)
     }
 
-    /// What a queued batch says already is answered when that batch was decided.
+    /// Returns a ticket that resolves to `outcome` once all queued batches are durable.
     pub(super) fn wait_behind(
         self: &Arc<Self>,
         state: &State,
@@ -224,7 +223,8 @@ impl Partition {
         self.hand_over(state, work)
     }
 
-    /// Puts work behind everything that the lane has of this partition: the order of the lock.
+    /// Sends `work` to the shard's task. The caller holds the partition lock, which fixes the
+    /// order.
     fn hand_over(self: &Arc<Self>, state: &State, work: Work) -> Ticket {
         let (answer, receive) = oneshot::channel();
         let entry = Entry {
@@ -235,17 +235,17 @@ impl Partition {
         };
         match self.deps.lane.send(entry) {
             Ok(()) => Ticket::Queued(receive),
-            // The lane ends only with the broker; the group may be written all the same.
+            // The task stops only at shutdown, and the store may still write the batch.
             Err(_) => Ticket::Ready(Err(AppendError::Uncertain)),
         }
     }
 }
 
-/// Whether a batch reuses the sequence numbers of an aborted one in a later transaction.
+/// Whether a batch reuses an aborted batch's sequence numbers in a later transaction (`INV-T5`).
 enum Reuse {
     No,
     Yes,
-    /// Not known yet, of this batch or of the one before it. The client retries.
+    /// Not yet known for this batch or the one before it. The client retries.
     Unknown,
 }
 
@@ -274,7 +274,7 @@ impl State {
         reuse
     }
 
-    /// Whether a batch may open the transaction that it would open, if it would.
+    /// Checks that a batch that would open a transaction is allowed to (`INV-T3`).
     fn may_open(&self, meta: &BatchMeta, opening: Opening<'_>) -> Result<(), AppendError> {
         if !meta.is_transactional || self.producers.is_in_txn(meta) {
             return Ok(());
@@ -290,7 +290,7 @@ impl State {
             }
             Opening::Verified(guard) if guard.stands(&self.guards) => Ok(()),
             Opening::Verified(_) => Err(AppendError::InvalidTxnState),
-            // The transaction that it was to go on in has ended since that was looked at.
+            // The transaction was open when the request was inspected, and has ended since.
             Opening::None => Err(AppendError::Unverified),
         }
     }
@@ -434,7 +434,7 @@ mod tests {
             .outcome()
             .await
             .unwrap();
-        // Next in line, as the old one can't know.
+        // This sequence is the next one, but the old leader cannot know that.
         let next = old.append(&batch(2), Admitted::default()).outcome().await;
         assert_eq!(next.unwrap_err(), AppendError::NotLeader);
         new.append(&batch(2), Admitted::default())

@@ -1,10 +1,10 @@
-//! Reads of a store of which a replica may answer that is behind: asks again where it had nothing
-//! yet of what is committed.
+//! Reads from a store that may serve them from a lagging replica. An empty result for a committed
+//! range is retried once, and the store guarantees that the replica has caught up by then.
 
 use store_adapter::ids::LogId;
 use store_adapter::store::{LogStore, Passed, StoreError, StoreFuture, StoredBatch, Wanted};
 
-/// Batches to be looked into; the first whatever its size.
+/// Reads batches for the broker's own use. The first is returned even if it exceeds `max_bytes`.
 pub(super) async fn read(
     store: &dyn LogStore,
     id: LogId,
@@ -16,7 +16,7 @@ pub(super) async fn read(
     ask_twice(store, from < upto, ask).await
 }
 
-/// Batches for a client.
+/// Reads batches for a Fetch response.
 pub(super) async fn pass_on(
     store: &dyn LogStore,
     id: LogId,

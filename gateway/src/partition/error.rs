@@ -1,23 +1,23 @@
-//! Why a partition did not append or read. Reasons, never numbers: `error_code` maps them.
+//! Append and read errors. `handlers::error_code` maps them to Kafka's error codes.
 
 use store_adapter::store::StoreError;
 
-/// Why a batch was not appended, or is not known to be.
+/// Why an append failed or has an unknown outcome.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AppendError {
-    /// The sequence does not continue what the partition knows of the producer.
+    /// The sequence number does not follow the producer's last one.
     #[error("out-of-order sequence number")]
     OutOfOrderSequence,
-    /// The epoch is older than the partition's, or than a fence.
+    /// The producer epoch is older than the one that the partition or the fence table has.
     #[error("stale producer epoch")]
     StaleEpoch,
-    /// Not what the producer's open transaction on the partition allows.
+    /// The producer's transaction state on the partition does not allow the batch.
     #[error("invalid transaction state")]
     InvalidTxnState,
     /// Producer fields that contradict each other.
     #[error("inconsistent producer id, epoch and flags")]
     InvalidRecord,
-    /// It would open a transaction, and nobody asked the coordinator: it is to be sent again.
+    /// The batch must be verified with its coordinator first. The client retries.
     #[error("the transaction has not been verified with its coordinator")]
     Unverified,
     /// A later coordinator has ended a transaction of the producer.
@@ -26,36 +26,36 @@ pub enum AppendError {
     /// Another broker, or another instance of this one, leads the partition.
     #[error("this broker is not the partition's leader")]
     NotLeader,
-    /// The partition is finding out what became of an earlier append.
+    /// The partition is recovering, or its store is briefly unavailable.
     #[error("the partition is recovering from a failed write")]
     Settling,
-    /// It may have been appended.
+    /// The batch may have been appended.
     #[error("the outcome of the write is unknown")]
     Uncertain,
-    /// The answer did not come within the request's timeout; the batch may be appended.
+    /// The request timed out. The batch may still be appended.
     #[error("the write timed out")]
     TimedOut,
-    /// The batch is larger than the store takes.
+    /// The batch exceeds the store's size limit.
     #[error("the batch is too large for the store")]
     TooLarge,
     /// The disk is full; nothing was appended.
     #[error("no space left on the disk")]
     Full,
-    /// The partition's storage is damaged.
+    /// A permanent storage error, such as corruption.
     #[error("storage error: {0}")]
     Storage(String),
-    /// The partition's storage does not serve now; it is opened again in the background.
+    /// The partition's storage is offline, and is reopened in the background.
     #[error("storage error: {0}")]
     Offline(String),
 }
 
 impl AppendError {
-    /// Whether the partition's storage is the reason, and not who leads it or what was sent.
+    /// Whether storage caused the error, rather than leadership or the batch itself.
     pub fn is_of_storage(&self) -> bool {
         self.may_pass() || matches!(self, Self::Storage(_))
     }
 
-    /// Whether what the storage says now it may not say later.
+    /// Whether this is a transient storage error.
     pub fn may_pass(&self) -> bool {
         matches!(
             self,
@@ -86,7 +86,7 @@ impl From<StoreError> for AppendError {
 /// Why a partition could not be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// The offset lies outside the log.
+    /// The offset is outside the log.
     #[error("offset out of range")]
     OffsetOutOfRange,
     /// The client's leader epoch is older than ours.
@@ -98,7 +98,7 @@ pub enum ReadError {
     /// Another broker leads the partition.
     #[error("this broker is not the partition's leader")]
     NotLeader,
-    /// The partition's storage does not serve.
+    /// The store failed to read the log.
     #[error("storage error: {0}")]
     Storage(String),
 }

@@ -1,7 +1,8 @@
-//! Guards: what a first batch leaves behind while its coordinator is asked, without a lock.
+//! Verification guards (KIP-890, `INV-T3`).
 //!
-//! The coordinator's word is good for the state that it was asked about. A marker of the producer
-//! that is queued meanwhile ends that state, and with it the word (KIP-890).
+//! A transaction's first batch on a partition is verified with the coordinator while no lock is
+//! held, so the transaction may end before the batch is appended. The batch therefore registers a
+//! guard first. A marker of the same producer cancels the guard, and the batch is then rejected.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use store_adapter::ids::{ProducerEpoch, ProducerId};
 
 use super::Partition;
 
-/// What is remembered of a guard.
+/// The partition's record of a guard. `void` is set when a marker cancels it.
 #[derive(Debug)]
 struct Standing {
     epoch: ProducerEpoch,
@@ -20,7 +21,7 @@ struct Standing {
     void: bool,
 }
 
-/// The guards of one partition: one for each first batch that waits for its coordinator.
+/// The guards of one partition: one for each batch that is being verified.
 #[derive(Debug, Default)]
 pub(super) struct Guards {
     next: u64,
@@ -28,14 +29,16 @@ pub(super) struct Guards {
 }
 
 impl Guards {
+    /// Registers a guard and returns its number.
     fn leave(&mut self, id: ProducerId, standing: Standing) -> u64 {
         self.next += 1;
         self.standing.insert((id, self.next), standing);
         self.next
     }
 
-    /// A marker of the producer was queued. Where every transaction has an epoch of its own, one
-    /// that carries the guard's epoch ended the transaction before.
+    /// Cancels the producer's guards because a marker was queued. Under transaction protocol
+    /// version 2 (`implicit`), a marker with the guard's own epoch ends the previous transaction,
+    /// so that guard stays valid.
     pub(super) fn marker(&mut self, id: ProducerId, epoch: ProducerEpoch) {
         for (_, guard) in self.standing.range_mut((id, 0)..=(id, u64::MAX)) {
             guard.void |= !guard.implicit || guard.epoch != epoch;
@@ -53,14 +56,14 @@ impl Guards {
     }
 }
 
-/// Held while the coordinator is asked about a first batch, and shown with it.
+/// Held while a batch is verified with its coordinator, and then passed to the append.
 #[derive(Debug)]
 pub struct Guard {
     partition: Arc<Partition>,
     id: ProducerId,
     number: u64,
     implicit: bool,
-    /// The transaction for which the coordinator gave its word.
+    /// The number of the transaction that the coordinator verified the batch for.
     txn_seq: Option<u64>,
     /// The batch has the sequence numbers of an aborted one, and is never stored.
     matches_aborted: bool,
@@ -69,8 +72,9 @@ pub struct Guard {
 }
 
 impl Guard {
-    /// The coordinator counts the batch to its transaction of this number. One that was taken over
-    /// may say so of a transaction that has ended: the marker on the partition knows better.
+    /// Records that the coordinator verified the batch for transaction `txn_seq`. A replaced
+    /// coordinator may report a transaction that has ended, so the append also checks this number
+    /// against the producer's last marker.
     pub fn approved_for(&mut self, txn_seq: u64) {
         self.txn_seq = Some(txn_seq);
     }
@@ -93,6 +97,7 @@ impl Guard {
         self.denied
     }
 
+    /// Whether the guard still allows its batch to open a transaction.
     pub(super) fn stands(&self, guards: &Guards) -> bool {
         !self.matches_aborted && guards.stands(self.id, self.number)
     }
@@ -110,25 +115,25 @@ impl Drop for Guard {
     }
 }
 
-/// By what right a transactional batch may open a transaction on the partition.
+/// The permission of a transactional batch to open a transaction on the partition.
 #[derive(Debug, Clone, Copy)]
 pub enum Opening<'a> {
-    /// By none: it goes on in one that is open.
+    /// The batch may only continue an open transaction.
     None,
-    /// The coordinator knows of it.
+    /// The batch was checked with the coordinator under this guard.
     Verified(&'a Guard),
-    /// Nobody is to be asked (`transaction.partition.verification.enable`).
+    /// Verification is disabled (`transaction.partition.verification.enable=false`).
     Unverified,
 }
 
 impl Partition {
-    /// Leaves a guard if the coordinator has to be asked before a batch of this header may be
-    /// appended; `None` where what the partition knows is enough. `implicit`: the question adds
-    /// the partition to the transaction.
+    /// Registers a guard if the batch must be verified with its coordinator before the append.
+    /// `implicit` means that verification also adds the partition to the transaction.
     pub fn guard(self: &Arc<Self>, header: &BatchHeader, implicit: bool) -> Option<Guard> {
         let meta = self.first_meta(header, implicit);
         let mut state = self.state.lock();
-        // One that does not append says so, and remembers what it refused.
+        // If the partition accepts no appends, the append itself rejects the batch and records
+        // that.
         if state.may_append().is_err() || !state.producers.wants_verification(&meta) {
             return None;
         }
@@ -157,14 +162,15 @@ impl Partition {
         self.state.lock().producers.reuses_aborted(&meta)
     }
 
-    /// The coordinator's answer makes a first batch come again: what was sent behind it must not
-    /// take its place.
+    /// Records that verification failed with a retriable error, so that the producer's later
+    /// in-flight batches cannot overtake the retry.
     pub fn refuse_first(&self, header: &BatchHeader) {
         let meta = self.first_meta(header, false);
         self.state.lock().producers.refuse(&meta);
     }
 
-    /// As [`Partition::refuse_first`], when this broker cannot tell that it still leads.
+    /// Like [`Partition::refuse_first`], for a retriable error that rejects the whole request. The
+    /// resulting sequence gap also gets a retriable error.
     pub(crate) fn redirect(&self, header: &BatchHeader) {
         let meta = self.first_meta(header, false);
         self.state.lock().producers.redirect(&meta);

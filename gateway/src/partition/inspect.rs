@@ -1,5 +1,5 @@
-//! What the admin API asks of a partition: when its transactions wrote, and what became of each
-//! batch.
+//! Queries for the admin API: when each transaction wrote to the partition, and whether each batch
+//! is committed, aborted or still open.
 
 use coordinator::machine::producer::{AbortedTxn, BatchMeta, MarkerInfo, ProducerStates};
 use coordinator::machine::txn::Trace;
@@ -29,7 +29,7 @@ impl Step {
 }
 
 impl State {
-    /// Notes a step that has just become durable.
+    /// Records when a transaction's first batch or its marker was written, once it is durable.
     pub(super) fn trace(&mut self, step: Step, offset: i64) {
         let written = (step.at_ms, Some(offset));
         if let Some(marker) = step.marker {
@@ -44,7 +44,7 @@ fn first_offset(producers: &ProducerStates, pid: ProducerId) -> Option<i64> {
     producers.producer(pid)?.current_txn_first_offset
 }
 
-/// What became of a batch.
+/// The transactional status of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fate {
     /// Also for a batch outside any transaction.
@@ -83,8 +83,8 @@ impl Partition {
         self.state.lock().traces.get(pid, txn_seq, is_active)
     }
 
-    /// The bounds, and when the transaction at the last stable offset first wrote. If this process
-    /// did not see that write, the time is that of the transaction's latest one.
+    /// The partition's offsets, and the time of the first write of the transaction that holds back
+    /// the last stable offset. If this process did not see that write, uses the latest one.
     pub(crate) fn held_since(&self) -> (Visible, Option<i64>) {
         let state = self.state.lock();
         let since = state.producers.open_txns().next().and_then(|(first, pid)| {
@@ -95,7 +95,7 @@ impl Partition {
         (self.visible(), since)
     }
 
-    /// Whole batches of `from..upto` with their fates: about `max_bytes`, and at least one.
+    /// Reads whole batches of `from..upto` with their status: about `max_bytes`, and at least one.
     pub(crate) async fn read_fates(
         &self,
         from: i64,
@@ -107,7 +107,7 @@ impl Partition {
             let batches = self.deps.store.read(self.id, from, max_bytes, upto).await?;
             let end = batches.last().map_or(from, |batch| batch.last_offset + 1);
             let state = self.state.lock();
-            // A trim or a compaction that overtook the read has dropped aborted transactions.
+            // A trim or compaction during the read may have dropped aborted transactions.
             if from < self.visible().log_start {
                 return Err(ReadError::OffsetOutOfRange);
             }

@@ -1,5 +1,5 @@
-//! Where batches are decompressed: small ones on the async worker; large ones, and all that are
-//! recompressed, on a thread of their own and a few at a time.
+//! Chooses the thread that validates a batch. Small batches are decompressed on the async worker.
+//! Large ones, and all that are recompressed, run on blocking threads, a few at a time.
 
 use std::sync::Arc;
 
@@ -9,18 +9,18 @@ use tokio::sync::oneshot;
 use super::Partition;
 use super::validate::{self, InvalidRecord, Single, TopicRules, Valid, ValidateError};
 
-/// Bytes to which the batches of one request may decompress on a worker.
+/// The total size to which the batches of one request may decompress on the async worker.
 pub const UNPACKED_ON_WORKER_MAX: usize = 1 << 20;
 /// A usual compression ratio. A batch that would exceed the worker's budget at this ratio goes
 /// straight to a thread, so that its start is not decompressed twice.
 const USUAL_RATIO: usize = 4;
 
 impl Partition {
-    /// As [`validate::batch`]. `room` is how many bytes may still be decompressed on the worker,
-    /// and is reduced by this batch.
+    /// Validates a batch like [`validate::batch`]. `room` is the number of bytes that may still be
+    /// decompressed on the async worker, and is reduced by this batch.
     ///
     /// # Errors
-    /// Why the batch is rejected.
+    /// Returns the first check that the batch fails.
     pub async fn judge_batch(
         &self,
         single: &Single,
@@ -37,7 +37,7 @@ impl Partition {
         self.validate_on_thread(single, rules, None, now_ms).await
     }
 
-    /// As [`validate::batch`], off the worker. Recompresses the batch if `recompress` is given.
+    /// Runs [`validate::batch`] on a blocking thread, and recompresses if `recompress` is given.
     pub(crate) async fn validate_on_thread(
         &self,
         single: &Single,
@@ -64,7 +64,7 @@ impl Partition {
     }
 }
 
-/// Whether there was only too little room.
+/// Whether validation failed only because the async worker's budget ran out.
 fn wants_room(error: &ValidateError) -> bool {
     let ValidateError::InvalidRecord(InvalidRecord::Packed(why)) = error else {
         return false;

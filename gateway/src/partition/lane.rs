@@ -1,7 +1,8 @@
-//! The lane of a shard: one task that applies commits in the order in which they were queued.
+//! A shard's lane: the task that applies the results of writes in the order they were queued. It
+//! advances the high watermark and last stable offset, and wakes waiting fetches.
 //!
-//! A shard commits whole rounds, so the task wakes once per round and finds the rest of the round
-//! ready. It never touches the volume and never waits for anything but the next commit.
+//! The task wakes once per group commit and finds all of that commit's results ready. It never
+//! accesses the volume, and waits only for the next commit.
 
 use std::sync::Arc;
 
@@ -13,25 +14,25 @@ use super::inspect::Step;
 use super::{AppendError, Appended, Partition, Status, Visible};
 use crate::protocol::admitted::Admitted;
 
-/// What a lane entry waits for.
+/// The operation that a lane entry waits for.
 #[derive(Debug)]
 pub(super) enum Work {
     /// A queued batch.
     Append {
         commit: Commit,
         batch: Durable,
-        /// Held until the commit is known, whether anybody still waits for it or not.
+        /// The request's memory budget, held until the write completes even if the client has left.
         _admitted: Admitted,
     },
-    /// A batch or marker that one queued before it makes needless.
+    /// A duplicate batch or marker, which waits for its queued original.
     Duplicate {
         original: Appended,
-        /// As of an append.
+        /// The request's memory budget, held until the original is written.
         _admitted: Admitted,
     },
 }
 
-/// One entry, in the order of the partition lock.
+/// A queue entry. Entries are sent under the partition lock, so they arrive in log order.
 #[derive(Debug)]
 pub(super) struct Entry {
     pub(super) partition: Arc<Partition>,
@@ -40,8 +41,8 @@ pub(super) struct Entry {
     pub(super) answer: oneshot::Sender<Result<Appended, AppendError>>,
 }
 
-/// The sending side of a lane. Its length is bounded by the bytes in flight that the connections
-/// admit: every entry belongs to an admitted request, or is a marker of a decided transaction.
+/// The sending side of a lane. The request memory budget bounds the queue, because every entry
+/// belongs to an admitted request or is a marker of a decided transaction.
 #[derive(Debug, Clone)]
 pub struct Lane {
     entries: mpsc::UnboundedSender<Entry>,
@@ -94,11 +95,11 @@ async fn apply(entry: Entry) {
             }
         }
     };
-    // A client that went away is not waiting; what was ordered stays.
+    // The client may have disconnected. The write stays in effect.
     answer.send(outcome).unwrap_or_default();
 }
 
-/// What is applied of a batch when it is durable.
+/// The details of a batch that update the partition once the batch is durable (`INV-P2`).
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Durable {
     pub(super) base_offset: i64,
@@ -108,6 +109,7 @@ pub(super) struct Durable {
 }
 
 impl Partition {
+    /// Applies the result of a batch's write, whether it succeeded or failed.
     fn committed(
         self: &Arc<Self>,
         generation: u64,
@@ -119,7 +121,7 @@ impl Partition {
         }
         let mut state = self.state.lock();
         if state.generation != generation {
-            // A batch before this one failed; the log's end decides about this one too.
+            // An earlier batch failed. Recovery finds out whether this one was written (`INV-P3`).
             return Err(outcome
                 .err()
                 .map_or(AppendError::Uncertain, AppendError::from));
@@ -140,7 +142,7 @@ impl Partition {
         let high_watermark = batch.last_offset + 1;
         let last_stable = state.producers.last_stable_offset(high_watermark);
         let snapshot_due = state.snapshot_due();
-        // Under the lock, so that two commits are never shown in the wrong order.
+        // Published under the lock, so that readers never see two commits out of order.
         self.visible.send_modify(|visible| {
             *visible = Visible {
                 high_watermark,

@@ -10,28 +10,29 @@ use store_adapter::ids::{ProducerEpoch, ProducerId};
 use super::{AppendError, Appended, Partition, State, Ticket};
 use crate::protocol::admitted::Admitted;
 
-/// The end of a transaction, as its coordinator orders it.
+/// A coordinator's request to end a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Marker {
     /// The producer.
     pub producer_id: ProducerId,
     /// The epoch that the marker carries.
     pub producer_epoch: ProducerEpoch,
-    /// Commit, or abort.
+    /// True to commit, false to abort.
     pub commit: bool,
     /// Epoch of the coordinator that decided.
     pub coordinator_epoch: i32,
-    /// Number of the transaction within its transactional id; `None` for one that an administrator
-    /// ends by WriteTxnMarkers.
+    /// The number of the transaction within its transactional ID. `None` if an administrator ends
+    /// the transaction.
     pub txn_seq: Option<u64>,
 }
 
 impl Partition {
-    /// Queues a marker behind everything queued; answered when it is durable, also where the
-    /// partition has a marker of that producer and number, or of a later one, already: then the
-    /// offset of the answer is -1. Refused are an epoch below the producer's
-    /// ([`AppendError::StaleEpoch`]) and one of a coordinator that was replaced
-    /// ([`AppendError::CoordinatorFenced`]).
+    /// Queues a marker after all queued batches. The ticket resolves when the marker is durable.
+    ///
+    /// If the partition already has the producer's marker for this or a later transaction, nothing
+    /// is written and the offset is -1 (`INV-T3`). A marker fails with [`AppendError::StaleEpoch`]
+    /// if its epoch is below the producer's, and with [`AppendError::CoordinatorFenced`] if its
+    /// coordinator was replaced.
     pub fn append_marker(self: &Arc<Self>, marker: Marker) -> Ticket {
         self.queue_marker(&mut self.state.lock(), marker)
     }
@@ -99,13 +100,15 @@ impl Partition {
         }
     }
 
-    /// What no marker may be judged by: its records are of a session that a fence refuses.
+    /// Always false unless the simulation plants this fault: a fence must never reject a marker
+    /// (`INV-T4`).
     fn is_of_fenced_session(&self, marker: Marker) -> bool {
         let ended = ProducerEpoch(marker.producer_epoch.0.saturating_sub(1));
         let fences = &self.deps.fences;
         planted(Fault::FenceJudgesMarkers) && fences.is_stale(marker.producer_id, ended)
     }
 
+    /// The result for a marker that the partition already has.
     fn written_before(&self) -> Appended {
         Appended {
             base_offset: -1,

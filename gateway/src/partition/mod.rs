@@ -1,16 +1,16 @@
 //! One partition that this broker leads. Code that concerns a single log belongs here: validation,
 //! producer state, appends, reads, retention and compaction.
 //!
-//! Invariants, cited by asserts, tests and checkers:
-//! - `INV-P1` a batch is classified and queued under the partition lock; the lock is never held
-//!   across a write, an fsync or an await.
-//! - `INV-P2` the durable window, the high watermark and the last stable offset move when the
-//!   commit is known, never at append.
-//! - `INV-P3` a failed or uncertain commit fails every batch queued behind it, drops the tail, and
-//!   the log's end is read again before the next batch is classified.
+//! Invariants:
+//! - `INV-P1`: a batch is checked and queued under the partition lock, which is never held across
+//!   I/O or an await.
+//! - `INV-P2`: the deduplication window, high watermark and last stable offset advance only after a
+//!   batch is durable.
+//! - `INV-P3`: a failed or uncertain write fails all later queued batches. The log end offset is
+//!   read again before the next batch is checked.
 //!
-//! Lock order: the partition lock is taken alone, except that the store's queue is entered, and the
-//! table of fences is read, under it.
+//! Lock order: code that holds the partition lock may submit to the store's queue and read the
+//! fence table. It takes no other contended lock.
 
 mod append;
 mod caught_up;
@@ -75,14 +75,14 @@ pub use snapshot::{PartitionSnapshot, SnapshotFiles, SnapshotPace};
 pub use trim::TrimError;
 pub use visible::Visible;
 
-/// Whether the partition appends.
+/// Whether the partition accepts appends.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Status {
-    /// It does.
+    /// Appends are accepted.
     Open,
-    /// A commit failed; the log's end is being read again.
+    /// A write failed, and the log end offset is being read again (`INV-P3`).
     Settling,
-    /// It does not until it is opened anew.
+    /// Appends fail with this error until the partition is reopened.
     Closed(AppendError),
 }
 
@@ -93,22 +93,23 @@ impl Status {
     }
 }
 
-/// What the partition lock guards.
+/// The state under the partition lock.
 #[derive(Debug)]
 struct State {
     status: Status,
     producers: ProducerStates,
-    /// First batches whose coordinator is being asked.
+    /// Guards of the batches whose transaction is being verified with its coordinator.
     guards: guard::Guards,
-    /// Where the next batch goes: behind everything queued.
+    /// The base offset of the next batch, after all queued batches.
     next_offset: i64,
-    /// Grows when the tail is dropped; a queued batch of an older generation has failed.
+    /// Incremented when a write fails or the partition opens. A queued batch of an older generation
+    /// has failed.
     generation: u64,
-    /// What became durable since the last snapshot was taken.
+    /// The data that became durable since the last snapshot.
     unsaved: snapshot::Unsaved,
-    /// Grows when aborted transactions are forgotten of which nothing is left.
+    /// Incremented when compaction drops entries from the index of aborted transactions.
     aborted_forgotten: u64,
-    /// Offsets at the end of the log that had been durable, and were gone when it was opened.
+    /// The number of durable offsets found missing from the end of the log on opening.
     missing: i64,
     /// This broker has become the leader, and is opening the partition.
     taking_over: bool,
@@ -122,34 +123,35 @@ impl State {
     }
 }
 
-/// What a partition needs from around it.
+/// The broker services that a partition uses.
 #[derive(Debug, Clone)]
 pub struct PartitionDeps {
     /// Clock and tasks.
     pub env: Env,
-    /// The records.
+    /// The log store.
     pub store: Arc<dyn LogStore>,
-    /// The lane of the partition's shard: applies commits in order.
+    /// The shard's task, which applies the results of writes in order.
     pub lane: Lane,
     /// Snapshot files on the volume.
     pub snapshots: Arc<dyn SnapshotFiles>,
-    /// When they are due, of all partitions.
+    /// Paces snapshots across all partitions.
     pub snapshot_pace: Arc<SnapshotPace>,
-    /// Producers whose older sessions append nowhere any more.
+    /// Fenced producer epochs, whose batches every partition rejects.
     pub fences: Arc<FenceTable>,
-    /// Counts batches by their class.
+    /// Counts batches by the result of the sequence and epoch checks.
     pub classified: Arc<ProduceClassified>,
-    /// Counts what the store refuses.
+    /// Counts store errors.
     pub refusals: Arc<StoreRefusals>,
-    /// Told when a partition closed that may be opened again.
+    /// Wakes the repair task when a storage error closes a partition.
     pub repair: Arc<Notify>,
-    /// Makes way for deletions on a full volume.
+    /// Frees reserved space so that deletions can run on a full volume.
     pub space: Option<SpaceWatch>,
-    /// One for each batch that may be unpacked at a time, of all partitions.
+    /// Limits concurrent decompression of large batches across all partitions.
     pub unpacking: Arc<Semaphore>,
 }
 
-/// Large batches that are decompressed at a time on two cores; more cores get one each, up to 16.
+/// The limit on concurrent large decompressions with up to two cores. With more cores, the limit is
+/// one per core, up to 16.
 pub const UNPACKING_MAX: usize = 2;
 
 /// A partition that this broker leads.
@@ -163,16 +165,16 @@ pub struct Partition {
     deps: PartitionDeps,
     state: Mutex<State>,
     visible: watch::Sender<Visible>,
-    /// Held while a snapshot is written, so that none takes the place of a newer one.
+    /// Held while a snapshot is written, so that an older one never replaces a newer one.
     snapshotting: tokio::sync::Mutex<()>,
-    /// What compaction remembers. Taken alone.
+    /// Compaction progress. Never locked together with another lock.
     cleaned: Mutex<compaction::Cleaned>,
-    /// What retention remembers. Taken alone.
+    /// Retention's cached timestamp for the start of the log. Never locked with another lock.
     oldest: retention::Oldest,
 }
 
 impl Partition {
-    /// The log.
+    /// The ID of the partition's log.
     pub fn id(&self) -> LogId {
         self.id
     }
@@ -187,19 +189,19 @@ impl Partition {
         LeaderEpoch(self.epoch.load(Ordering::Relaxed))
     }
 
-    /// What readers may see now.
+    /// The current log start offset, high watermark and last stable offset.
     pub fn visible(&self) -> Visible {
         *self.visible.borrow()
     }
 
-    /// Shows the durable producers, with the bounds of the same moment, under the partition lock:
-    /// `look` must be short.
+    /// Calls `look` on the durable producer state, and returns its result with the offsets at that
+    /// moment. `look` runs under the partition lock, so it must be short.
     pub fn look<R>(&self, look: impl FnOnce(&ProducerStates) -> R) -> (Visible, R) {
         let state = self.state.lock();
         (*self.visible.borrow(), look(&state.producers))
     }
 
-    /// Follows what readers may see.
+    /// Subscribes to changes of [`Partition::visible`].
     pub fn watch(&self) -> watch::Receiver<Visible> {
         self.visible.subscribe()
     }
@@ -211,7 +213,7 @@ impl Partition {
         (state.traces).retain(|pid| state.producers.producer(pid).is_some());
     }
 
-    /// Why its storage does not serve it, if it does not.
+    /// The storage error that closed the partition, if any.
     pub fn unavailable(&self) -> Option<AppendError> {
         match &self.state.lock().status {
             Status::Closed(reason) if reason.is_of_storage() => Some(reason.clone()),
@@ -219,25 +221,26 @@ impl Partition {
         }
     }
 
-    /// How many offsets at its end were durable once, and were gone when it was opened.
+    /// The number of durable offsets found missing from the end of the log on opening.
     pub fn missing(&self) -> i64 {
         self.state.lock().missing
     }
 
-    /// Why nothing of it can be read here, where it was never led by this process.
+    /// Returns [`AppendError::NotLeader`] if this is only a placeholder for a partition that
+    /// another broker leads. A placeholder has never been opened, so it cannot serve reads.
     pub fn elsewhere(&self) -> Option<AppendError> {
         let state = self.state.lock();
         let never = state.generation == 0 && state.status == Status::Closed(AppendError::NotLeader);
         never.then_some(AppendError::NotLeader)
     }
 
-    /// Whether it appends no more, until it is opened anew.
+    /// Whether appends are rejected until the partition is reopened.
     pub fn is_closed(&self) -> bool {
         matches!(self.state.lock().status, Status::Closed(_))
     }
 
-    /// Ends appending: the topic is deleted or the broker stops. Whoever waits for records looks
-    /// again.
+    /// Rejects further appends with `reason`, for example on topic deletion or shutdown, and wakes
+    /// waiting fetches.
     pub fn close(&self, reason: AppendError) {
         let mut state = self.state.lock();
         (state.status, state.taking_over) = (Status::Closed(reason), false);

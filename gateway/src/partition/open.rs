@@ -1,7 +1,7 @@
-//! Reopening a partition, and finding out where its log ends after a failed commit.
+//! Recovery: opening a partition, and finding the log end offset after a failed write.
 //!
-//! The log is the truth: a snapshot is used only if the last batch it covers is in the log with
-//! that CRC; what lies behind it is replayed.
+//! The log is authoritative. A snapshot is used only if its last batch is in the log with the same
+//! CRC (`INV-P4`). Later batches are replayed.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -25,30 +25,30 @@ use super::{AppendError, Partition, PartitionDeps, State, Status, UNCOUNTED, Vis
 
 /// Bytes read at a time while replaying.
 const REPLAY_BYTES: usize = 1 << 20;
-/// Between two tries to find out where a log ends.
+/// The delay between attempts to find the log end offset after a failed write.
 const SETTLE_RETRY: Duration = Duration::from_millis(50);
 
-/// A partition on its way to be opened: what its snapshot says, and what was replayed behind it.
+/// A recovery in progress: the producer state from the snapshot and the batches replayed so far.
 #[derive(Debug)]
 pub struct Reopening {
     producers: ProducerStates,
     bounds: Bounds,
-    /// Where replaying goes on.
+    /// The next offset to replay.
     next: i64,
     /// Bytes that were replayed.
     replayed: u64,
 }
 
 impl Reopening {
-    /// Where replaying goes on; `None` when nothing is left to be replayed.
+    /// The next offset to replay, or `None` when replay is complete.
     pub fn next(&self) -> Option<i64> {
         (self.next < self.bounds.end).then_some(self.next)
     }
 
-    /// Takes the next batch of `log`, whose partition it is.
+    /// Replays the next batch. `log` identifies the partition in errors.
     ///
     /// # Errors
-    /// [`StoreError::Corrupt`] for a batch that is none; then it can't go on.
+    /// [`StoreError::Corrupt`] if the batch header is invalid. Recovery cannot continue then.
     pub fn replay(&mut self, log: LogId, batch: &StoredBatch) -> Result<(), StoreError> {
         self.producers.replay(&meta(log, batch)?);
         self.next = batch.last_offset + 1;
@@ -71,7 +71,7 @@ impl Partition {
         Ok(partition)
     }
 
-    /// A partition that is still to be opened by [`Partition::reopen`].
+    /// Creates a closed partition, to be opened by [`Partition::reopen`].
     pub fn unopened(
         id: LogId,
         topic: Arc<str>,
@@ -104,8 +104,8 @@ impl Partition {
         })
     }
 
-    /// What stands for this partition while another broker leads it. It keeps nothing but the
-    /// batches that were rejected, which still come first if this broker leads it again.
+    /// Creates the placeholder for this partition while another broker leads it. It keeps only the
+    /// record of rejected batches, whose retries must come first if leadership returns.
     pub(crate) fn successor(&self) -> Arc<Self> {
         let (topic, deps) = (self.topic.clone(), self.deps.clone());
         let next = Self::unopened(self.id, topic, self.epoch(), self.expiration_ms, deps);
@@ -116,28 +116,29 @@ impl Partition {
         next
     }
 
-    /// Lets a partition that another broker led be opened under `epoch`. Until it is open, clients
-    /// are still told that this broker is not the leader.
+    /// Allows a partition that another broker led to be opened under `epoch`. Until it is open,
+    /// clients still get `NOT_LEADER_OR_FOLLOWER (6)`.
     pub(crate) fn lead(&self, epoch: LeaderEpoch) {
         let mut state = self.state.lock();
         self.epoch.store(epoch.0, Ordering::Relaxed);
         state.taking_over = true;
     }
 
-    /// Opens a partition that its storage closed, or that was not opened yet: acquires the log and
-    /// rebuilds producer state from snapshot and log. After an error it says why it is closed.
+    /// Opens a new partition, or one that a storage error closed: acquires the log and rebuilds
+    /// producer state from snapshot and log. On failure, the partition stays closed with that
+    /// error.
     pub async fn reopen(&self) -> Result<(), StoreError> {
         let opening = self.begin_opening().await?;
         self.finish_opening(opening).await
     }
 
-    /// The first half of [`Partition::reopen`]: acquires the log and takes what the snapshot says.
+    /// The first half of [`Partition::reopen`]: acquires the log and loads the snapshot.
     pub async fn begin_opening(&self) -> Result<Reopening, StoreError> {
         let begun = self.restored().await;
         begun.inspect_err(|error| self.not_opened(error))
     }
 
-    /// The second half: replays what is left to be replayed, and serves.
+    /// The second half of [`Partition::reopen`]: replays the remaining batches and starts serving.
     pub async fn finish_opening(&self, mut opening: Reopening) -> Result<(), StoreError> {
         let (from, end) = (opening.next, opening.bounds.end);
         let replayed = each_batch(&*self.deps.store, self.id, from, end, |batch| {
@@ -151,7 +152,7 @@ impl Partition {
         Ok(())
     }
 
-    /// Notes why it could not be opened.
+    /// Records the error that prevented the partition from opening.
     pub fn not_opened(&self, error: &StoreError) {
         self.deps.refusals.count(error);
         let mut state = self.state.lock();
@@ -187,8 +188,9 @@ impl Partition {
         })
     }
 
-    /// A snapshot describes what was durable: where it goes further than the log, the log's end is
-    /// lost. (With `flush.policy=os` a power cut may do that.)
+    /// Reports a snapshot that does not match the log. A snapshot covers only durable batches, so
+    /// if it extends past the log end, records were lost. A power cut can cause that with
+    /// `flush.policy=os`.
     fn look_for_loss(&self, covered: i64, end: i64) {
         let log = self.id;
         if covered <= end {
@@ -204,6 +206,7 @@ impl Partition {
         self.state.lock().missing = missing;
     }
 
+    /// Publishes the recovered state and opens the partition for appends.
     fn install(&self, opening: Reopening) {
         let Reopening {
             mut producers,
@@ -216,7 +219,8 @@ impl Partition {
             // Meanwhile the topic was deleted, or another broker took over.
             return;
         }
-        // Batches that the closed partition refused still come first.
+        // Retries of batches that were rejected while the partition was closed must still come
+        // first.
         producers.remember_refusals(&mut state.producers);
         // The log may have been trimmed since it was read.
         producers.trim(self.visible.borrow().log_start);
@@ -236,7 +240,7 @@ impl Partition {
         (state.status, state.taking_over) = (Status::Open, false);
     }
 
-    /// Starts reading the log's end again after a failed commit.
+    /// Starts the task that finds the log end offset after a failed write (`INV-P3`).
     pub(super) fn start_settling(self: &Arc<Self>) {
         let partition = self.clone();
         let task = Box::pin(async move { partition.settle().await });
@@ -271,7 +275,7 @@ impl Partition {
         }
     }
 
-    /// What the log holds decides: batches of the dropped tail that are there become durable state.
+    /// Reads the log end offset, and replays any failed batches that did reach the log.
     async fn settle_once(&self) -> Result<(), StoreError> {
         let log = self.deps.store.acquire(self.id, self.epoch()).await?;
         let known = self.visible().high_watermark;
@@ -304,8 +308,8 @@ impl Partition {
     }
 }
 
-/// Whether what a snapshot covers is in the log: the batches that it names, with their CRCs. One
-/// below the log's start can't be looked up; the trim that removed it wrote a snapshot first.
+/// Whether the batches that a snapshot names are in the log with the same CRCs (`INV-P4`). Batches
+/// below the log start offset are skipped: the trim that removed them wrote a snapshot first.
 async fn covers(
     store: &dyn LogStore,
     id: LogId,
@@ -364,7 +368,7 @@ fn meta(id: LogId, batch: &StoredBatch) -> Result<BatchMeta, StoreError> {
     Ok(stored_meta(&header, &batch.bytes, batch.append_ms))
 }
 
-/// What producer state needs to know of a batch as it is stored.
+/// Extracts the fields of a stored batch that producer state needs.
 pub(super) fn stored_meta(header: &BatchHeader, bytes: &[u8], append_ms: i64) -> BatchMeta {
     let marker = EndTxnMarker::read(bytes).map(|marker| MarkerInfo {
         commit: marker.commit,

@@ -1,4 +1,4 @@
-//! Reads: what is durable, clamped to the high watermark or the last stable offset.
+//! Reads for Fetch and ListOffsets, limited to the high watermark or the last stable offset.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 use super::{Partition, ReadError, State, Visible, caught_up};
 
-/// Largest batch that is walked on a worker.
+/// The largest uncompressed batch that is searched on the async worker.
 const WALKED_MAX: usize = 64 * 1024;
 
 /// Which records a reader sees.
@@ -18,13 +18,13 @@ const WALKED_MAX: usize = 64 * 1024;
 pub enum Isolation {
     /// Everything below the high watermark.
     ReadUncommitted,
-    /// Everything below the last stable offset; the answer lists aborted transactions.
+    /// Everything below the last stable offset. The response lists aborted transactions.
     ReadCommitted,
 }
 
 impl Isolation {
-    /// From the wire: 0 or 1; anything else reads as 0, as Kafka's `IsolationLevel.forId` would
-    /// refuse it and no client sends it.
+    /// Converts the wire value. An invalid level, which Kafka would reject and no client sends, is
+    /// treated as `read_uncommitted`.
     pub fn from_wire(level: i8) -> Self {
         if level == 1 {
             Self::ReadCommitted
@@ -34,23 +34,24 @@ impl Isolation {
     }
 }
 
-/// What a read found.
+/// The result of a read.
 #[derive(Debug, Clone)]
 pub struct ReadOutcome {
-    /// Bounds at the time of the read.
+    /// The partition's offsets at the time of the read.
     pub visible: Visible,
-    /// Whole batches; the first may begin below the offset asked for.
+    /// Whole batches. The first may begin below the requested offset.
     pub batches: Vec<Passed>,
-    /// Aborted transactions that touch what was read: producer id and first offset.
+    /// Producer ID and first offset of each aborted transaction that overlaps the batches. `None`
+    /// for `read_uncommitted`.
     pub aborted: Option<Vec<(i64, i64)>>,
 }
 
-/// A place in the log.
+/// The result of a ListOffsets lookup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ListedOffset {
     /// Offset, -1 when there is none.
     pub offset: i64,
-    /// Timestamp of its record in ms, -1 when not asked for.
+    /// The record's timestamp in ms, or -1 if the lookup was not by timestamp.
     pub timestamp: i64,
     /// Leader epoch, -1 when there is none.
     pub leader_epoch: i32,
@@ -66,7 +67,7 @@ impl ListedOffset {
 }
 
 impl Partition {
-    /// Compares a client's idea of the leader epoch with ours; -1 skips the check.
+    /// Compares the client's leader epoch with the partition's. An epoch of -1 skips the check.
     pub fn check_leader_epoch(&self, current: i32) -> Result<(), ReadError> {
         match i64::from(current) {
             -1 => Ok(()),
@@ -76,7 +77,7 @@ impl Partition {
         }
     }
 
-    /// Behind what a reader of this isolation may see.
+    /// The high watermark or the last stable offset, depending on `isolation`.
     pub fn readable_end(&self, isolation: Isolation) -> i64 {
         let visible = self.visible();
         match isolation {
@@ -85,7 +86,7 @@ impl Partition {
         }
     }
 
-    /// What readers may see, if `from` lies in the log.
+    /// The partition's offsets, or an error if `from` is out of range.
     pub fn visible_from(&self, from: i64) -> Result<Visible, ReadError> {
         let visible = self.visible();
         if from < visible.log_start || from > self.state.lock().next_offset {
@@ -94,7 +95,7 @@ impl Partition {
         Ok(visible)
     }
 
-    /// Whole batches from the one that holds `from`, up to `max_bytes` but at least one.
+    /// Reads whole batches from the one that contains `from`, up to `max_bytes` but at least one.
     pub async fn read(
         &self,
         from: i64,
@@ -104,7 +105,7 @@ impl Partition {
         self.read_limited(from, max_bytes, isolation, false).await
     }
 
-    /// As [`Partition::read`], but none if the first has more than `max_bytes`.
+    /// Like [`Partition::read`], but returns no batch if the first exceeds `max_bytes`.
     pub async fn read_within(
         &self,
         from: i64,
@@ -139,7 +140,7 @@ impl Partition {
             let end = batches.last().map_or(from, |batch| batch.last_offset() + 1);
             let state = self.state.lock();
             if state.aborted_forgotten != forgotten {
-                // What was read may be of a transaction that compaction has taken meanwhile.
+                // Compaction may have dropped the aborted transaction that these batches belong to.
                 continue;
             }
             return Ok(ReadOutcome {
@@ -171,20 +172,19 @@ impl Partition {
         let seen = |error: &StoreError| {
             self.deps.refusals.count(error);
             if matches!(error, StoreError::OutOfRange { .. }) {
-                // Who is told so asks next where the log begins.
+                // The client will request the log start offset next, so refresh it.
                 self.follow_log_start();
             }
         };
         Ok(read.await.inspect_err(seen)?)
     }
 
-    /// What a reader must know of the transactions in `from..end`, which it has read: producer id
-    /// and first offset of those that were aborted.
+    /// The producer ID and first offset of each aborted transaction that overlaps `from..end`.
     ///
-    /// What is forgotten of them is what the log has lost. A trim may have overtaken the read, and
-    /// then nobody can say any more which of its records were aborted.
+    /// Fails if the log start offset passed `from` during the read, because aborted transactions
+    /// below that offset are no longer tracked.
     fn aborted_of(&self, state: &State, from: i64, end: i64) -> Result<Vec<(i64, i64)>, ReadError> {
-        // Moves under the lock of the state only, together with what is forgotten.
+        // Changes only under the partition lock, together with the index of aborted transactions.
         let log_start = self.visible.borrow().log_start;
         if from < log_start {
             return Err(ReadError::OffsetOutOfRange);
@@ -196,7 +196,7 @@ impl Partition {
             .collect())
     }
 
-    /// Behind the last record that a reader of this isolation sees.
+    /// The latest offset for ListOffsets: the high watermark or the last stable offset.
     pub fn latest(&self, isolation: Isolation) -> ListedOffset {
         ListedOffset {
             offset: self.readable_end(isolation),
@@ -205,8 +205,8 @@ impl Partition {
         }
     }
 
-    /// The first record of the log whose timestamp is at least `timestamp_ms`, below the readable
-    /// end.
+    /// The first record with a timestamp of at least `timestamp_ms`, if `isolation` allows it to be
+    /// read.
     pub async fn at_time(
         &self,
         timestamp_ms: i64,
@@ -238,7 +238,7 @@ impl Partition {
             if let Some(found) = self.look_into(&batch, search).await {
                 return Ok(self.readable(found, isolation));
             }
-            // What reaches the time lies before the log's start, or the header says too much.
+            // The match is below the log start offset, or the header overstates its timestamp.
             from = batch.last_offset.saturating_add(1);
         }
         Ok(ListedOffset::NONE)
@@ -278,10 +278,10 @@ impl Partition {
         Ok(self.readable(best, isolation))
     }
 
-    /// The first batch from `from` on that reaches the largest timestamp, and that.
+    /// The largest timestamp at or after offset `from`, and the first batch that has it.
     async fn latest_batch(&self, from: i64) -> Result<Option<(StoredBatch, i64)>, ReadError> {
-        // The largest t for which some batch reaches t, found by halving: the store answers
-        // "which batch reaches t" from its time index.
+        // Binary search over timestamps, because the store's time index can only find the first
+        // batch that reaches a given one.
         let (store, id) = (&self.deps.store, self.id);
         let (mut low, mut high) = (0_i64, i64::MAX);
         let Some(mut found) = store.find_time(id, from, low).await? else {
@@ -300,13 +300,14 @@ impl Partition {
         Ok(Some((found, low)))
     }
 
-    /// Whether a record that was looked for when the log began at `before` is there still: a trim
-    /// may have overtaken the look, and then another record is the first.
+    /// Whether a lookup that began at log start offset `before` is still valid. If its record was
+    /// deleted in the meantime, the lookup must be repeated.
     fn still_holds(&self, listed: ListedOffset, before: i64) -> bool {
         let log_start = self.visible().log_start;
         log_start == before || (listed != ListedOffset::NONE && listed.offset >= log_start)
     }
 
+    /// Runs `search` on a batch, on a blocking thread if the batch is compressed or large.
     async fn look_into(
         &self,
         batch: &StoredBatch,
@@ -327,7 +328,7 @@ impl Partition {
         })
     }
 
-    /// Runs a job that may decompress a batch: not on a worker, and few at a time.
+    /// Runs a job that may decompress a batch on a blocking thread, a few at a time.
     pub(crate) async fn apart<T: Send + 'static>(
         &self,
         job: impl FnOnce() -> T + Send + 'static,
@@ -338,14 +339,14 @@ impl Partition {
         let job = Box::pin(async move {
             let found = job();
             drop(permit);
-            // The asker may have gone.
+            // The request may have been dropped.
             answer.send(found).unwrap_or_default();
         });
         drop(self.deps.env.runtime.spawn_io("unpack", job));
         found.await.ok()
     }
 
-    /// What was found, if a reader of this isolation sees it.
+    /// Returns `found` if `isolation` allows it to be read, or else [`ListedOffset::NONE`].
     fn readable(&self, found: ListedOffset, isolation: Isolation) -> ListedOffset {
         if found.offset < self.readable_end(isolation) {
             found
@@ -354,7 +355,7 @@ impl Partition {
         }
     }
 
-    /// The epoch of this leader, as the wire has it.
+    /// The leader epoch as the protocol's `i32`.
     pub(super) fn epoch_for_clients(&self) -> i32 {
         i32::try_from(self.epoch().0).unwrap_or(i32::MAX)
     }

@@ -1,10 +1,10 @@
-//! What a batch must be before it is classified and queued: `ProduceRequest.validateRecords`,
-//! `UnifiedLog.analyzeAndValidateRecords` and `LogValidator` of Kafka, as pure functions.
+//! Validation of produced batches: Kafka's `ProduceRequest.validateRecords`,
+//! `UnifiedLog.analyzeAndValidateRecords` and `LogValidator`, as pure functions.
 //!
-//! Every record is checked, compressed ones after decompression: real clients write wrong headers.
-//! Only `validate=header` trusts the header of a compressed batch. Where Kafka fails without a good
-//! reason, this refuses: undefined codecs, offset deltas that are not 0, 1, 2 and so on, producer
-//! fields that contradict each other.
+//! Every record is checked, compressed ones after decompression, because real clients write wrong
+//! headers. Only `validate=header` trusts the header of a compressed batch. Some input that Kafka
+//! does not reject cleanly is an invalid record here: undefined codecs, non-consecutive offset
+//! deltas, and inconsistent producer fields.
 
 mod packed;
 mod records;
@@ -18,12 +18,12 @@ use store_adapter::records::RecordError;
 use self::records::RecordCheck;
 pub use crate::config::{TimestampType, TopicRules};
 
-/// First version of Produce that has zstd.
+/// The first Produce version that supports zstd.
 const ZSTD_FROM: i16 = 7;
 /// zstd is the last codec that is defined.
 const CODEC_MAX: u8 = 4;
 
-/// What is wrong with a batch as a whole.
+/// Why a whole batch is rejected with `INVALID_RECORD (87)`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidRecord {
     /// The records are null.
@@ -32,18 +32,18 @@ pub enum InvalidRecord {
     /// Not exactly one whole batch of magic 2.
     #[error("{0}")]
     Blob(BlobError),
-    /// A client's batch starts at offset 0.
+    /// The base offset is not 0.
     #[error("the batch's base offset must be 0, but is {0}")]
     BaseOffset(i64),
     /// A client cannot write control batches.
     #[error("clients cannot write control batches")]
     Control,
-    /// The count is not positive, or is not the offset range.
+    /// The record count is not positive, or does not match the last offset delta.
     #[error("invalid record count {count} for last offset delta {last_offset_delta}")]
     Count {
-        /// Count of the header.
+        /// The record count in the header.
         count: i32,
-        /// Last offset delta of the header.
+        /// The last offset delta in the header.
         last_offset_delta: i32,
     },
     /// A compression codec that is not defined.
@@ -52,7 +52,7 @@ pub enum InvalidRecord {
     /// Producer id, epoch, sequence and transactional bit contradict each other.
     #[error("inconsistent producer id, epoch, sequence and attributes")]
     ProducerFields,
-    /// A compressed batch with records but without a byte of them.
+    /// A compressed batch has nothing after its header.
     #[error("compressed batch contains no records")]
     NoRecords,
     /// Compressed records that do not start as their codec requires.
@@ -60,7 +60,7 @@ pub enum InvalidRecord {
         "the records do not match the batch's compression codec (lz4 requires independent blocks)"
     )]
     Foreign,
-    /// Compressed records that can't be unpacked.
+    /// The records fail to decompress.
     #[error("{0}")]
     Packed(UnpackError),
     /// A record that does not decode.
@@ -71,73 +71,73 @@ pub enum InvalidRecord {
     OffsetDelta {
         /// Index of the record.
         index: i32,
-        /// What it says.
+        /// The record's offset delta.
         offset_delta: i32,
     },
 }
 
-/// One record of a batch that is refused because of its records.
+/// A record that caused its batch to be rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RefusedRecord {
     /// Index of the record in the batch.
     pub index: i32,
-    /// Why.
+    /// The reason for the rejection.
     pub why: RecordRefusal,
 }
 
-/// Why a single record is refused.
+/// Why a single record is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RecordRefusal {
-    /// A topic that is compacted needs keys.
+    /// The record has no key, and the topic is compacted.
     #[error("a compacted topic cannot accept a record without a key")]
     NullKey,
-    /// Too far in the past or in the future.
+    /// The timestamp is too far in the past or the future.
     #[error("timestamp {0} is too far from the broker's time")]
     Timestamp(i64),
-    /// Only the log sets LogAppendTime.
+    /// Only the broker may set LogAppendTime.
     #[error("a producer cannot set timestamp type LogAppendTime")]
     TimestampType,
 }
 
-/// Why a batch is refused. Reasons, never numbers: `error_code` maps them.
+/// Why a batch is rejected. `handlers::error_code` maps these to Kafka's error codes.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ValidateError {
     /// The batch breaks a rule as a whole.
     #[error("invalid record: {0}")]
     InvalidRecord(InvalidRecord),
-    /// Records without key for a compacted topic, and no other fault.
+    /// The only invalid records are those without a key on a compacted topic.
     #[error("{} record(s) failed validation", .0.len())]
     InvalidRecords(Vec<RefusedRecord>),
-    /// At least one timestamp is refused.
+    /// At least one timestamp is invalid.
     #[error("invalid timestamp")]
     InvalidTimestamp(Vec<RefusedRecord>),
-    /// The bytes are damaged: length, magic or CRC.
+    /// The length, magic or CRC is wrong.
     #[error("corrupt batch: {0}")]
     Corrupt(CorruptBatch),
-    /// Larger than `max.message.bytes`: bytes of the batch as sent, and what the topic allows.
+    /// The batch exceeds `max.message.bytes`. Holds its size and the limit.
     #[error("batch of {0} bytes exceeds max.message.bytes ({1})")]
     TooLarge(usize, i64),
-    /// Larger than `segment.bytes`: the same.
+    /// The batch exceeds `segment.bytes`. Holds its size and the limit.
     #[error("batch of {0} bytes exceeds segment.bytes ({1})")]
     LargerThanSegment(usize, i64),
-    /// A codec that this version of Produce does not have.
+    /// This Produce version does not support the codec.
     #[error("zstd compression requires Produce v7 or later")]
     UnsupportedCompression,
 }
 
-/// How a batch is damaged.
+/// How a batch is corrupt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum CorruptBatch {
-    /// Length field or magic.
+    /// The length field or the magic is invalid.
     #[error("{0}")]
     Blob(BlobError),
-    /// The header does not fit, or the CRC does not match.
+    /// The header is truncated, or the CRC does not match.
     #[error("{0}")]
     Batch(BatchError),
 }
 
 impl ValidateError {
-    /// The records that are named one by one: index and message.
+    /// The index and message of each rejected record, for the response's `record_errors`.
     pub fn record_errors(&self) -> impl Iterator<Item = (i32, String)> + '_ {
         let records: &[RefusedRecord] = match self {
             Self::InvalidRecords(records) | Self::InvalidTimestamp(records) => records,
@@ -193,14 +193,13 @@ impl From<BatchError> for ValidateError {
     }
 }
 
-/// What the records of one partition mean for the whole request, before any partition is looked
-/// up: Kafka reads the first batch of each for the transactional bit and fails the request when it
-/// cannot.
+/// The result of inspecting a partition's first batch, before any partition is looked up. Kafka
+/// reads the transactional bit at that point, and fails the whole request if it cannot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Peek {
-    /// A length or a magic that no batch has: every partition of the request is refused.
+    /// The length or magic is invalid. Every partition of the request gets `CORRUPT_MESSAGE (2)`.
     Corrupt,
-    /// A transactional batch; both are -1 if it has no producer.
+    /// A transactional batch. Both fields are -1 if it has no producer.
     Transactional {
         /// Producer id.
         producer_id: i64,
@@ -211,7 +210,7 @@ pub enum Peek {
     Plain,
 }
 
-/// Looks at the first batch of a partition's records.
+/// Inspects the first batch of a partition's records.
 pub fn peek(records: &[u8]) -> Peek {
     match Batches::new(records).next() {
         Some(Err(_)) => Peek::Corrupt,
@@ -226,13 +225,13 @@ pub fn peek(records: &[u8]) -> Peek {
     }
 }
 
-/// The one batch that a partition was sent, its CRC not yet checked.
+/// The single batch that a request holds for a partition. Its CRC is not yet checked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Single(Bytes);
 
 impl Single {
-    /// Whether it belongs to a transaction of a producer. Without a producer id the transactional
-    /// bit is a contradiction, which [`batch`] refuses.
+    /// Whether the batch is transactional and has a producer ID. [`batch`] rejects a transactional
+    /// batch without one.
     pub fn is_transactional(&self) -> bool {
         matches!(peek(&self.0), Peek::Transactional { producer_id, .. } if producer_id >= 0)
     }
@@ -253,7 +252,7 @@ impl Single {
     }
 }
 
-/// Finds the one batch in the records of a partition, for a Produce of `version`. Shares bytes.
+/// Extracts the single batch from a partition's records in Produce `version`, without copying.
 pub fn single_batch(records: Option<&Bytes>, version: i16) -> Result<Single, ValidateError> {
     let records = records.ok_or(InvalidRecord::Null)?;
     let batch = split(records, version >= ZSTD_FROM)?;
@@ -263,19 +262,19 @@ pub fn single_batch(records: Option<&Bytes>, version: i16) -> Result<Single, Val
 /// A batch that may be appended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Valid {
-    /// The batch, with timestamps as the topic wants them; the bytes as sent if it wants nothing.
+    /// The batch, with its timestamp fields adjusted for the topic if necessary.
     pub batch: Batch,
-    /// The append time if the log sets timestamps.
+    /// The append time, if the topic uses LogAppendTime.
     pub log_append_time: Option<i64>,
 }
 
-/// Checks a batch against the rules of its topic. The first check that fails decides.
+/// Validates a batch against its topic's rules, and returns the first error.
 pub fn batch(single: Single, rules: &TopicRules, now_ms: i64) -> Result<Valid, ValidateError> {
     batch_within(single, rules, None, now_ms, &mut { UNPACKED_MAX })
 }
 
-/// The same, and recompresses the batch if `recompress` is given. Its records may decompress to at
-/// most `budget` bytes, which are subtracted from it.
+/// Like [`batch`], and recompresses if `recompress` is given. The records may decompress to at most
+/// `budget` bytes. Without recompression, their decompressed size is subtracted from it.
 pub(super) fn batch_within(
     single: Single,
     rules: &TopicRules,

@@ -1,27 +1,27 @@
-//! What readers may see of a partition, and how much of it is new.
+//! The offsets that consumers can see, and an upper bound on the bytes that became readable.
 
 use super::Isolation;
 
-/// What readers may see of a partition. All of it is durable.
+/// The readable range of a partition. Every record in it is durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Visible {
-    /// First offset.
+    /// The log start offset.
     pub log_start: i64,
-    /// Behind the last durable record.
+    /// The offset after the last durable record.
     pub high_watermark: i64,
     /// First offset of the earliest open transaction, or the high watermark.
     pub last_stable: i64,
-    /// Bytes of batches below the high watermark, counted from wherever; wraps. What became visible
-    /// since an earlier moment has at most as many as this has grown by.
+    /// A wrapping count of the bytes below the high watermark, with an arbitrary origin. The
+    /// difference between two values is an upper bound on the bytes appended between them.
     pub bytes: u64,
 }
 
 impl Visible {
-    /// The most bytes that a reader of this isolation may see now and could not see `then`.
+    /// An upper bound on the bytes that became readable at `isolation` since `then`.
     pub fn bytes_since(&self, then: &Self, isolation: Isolation) -> u64 {
         match isolation {
             Isolation::ReadCommitted if self.last_stable == then.last_stable => 0,
-            // What lay behind the open transaction then was counted before.
+            // Bytes past the old last stable offset were already counted, so the size is unknown.
             Isolation::ReadCommitted if then.last_stable < then.high_watermark => u64::MAX,
             Isolation::ReadCommitted | Isolation::ReadUncommitted => {
                 self.bytes.wrapping_sub(then.bytes)
@@ -30,7 +30,7 @@ impl Visible {
     }
 }
 
-/// What [`Visible::bytes`] grows by where batches become visible that nobody counted.
+/// Added to [`Visible::bytes`] when recovery exposes batches of unknown size.
 pub(super) const UNCOUNTED: u64 = 1 << 40;
 
 #[cfg(test)]
@@ -60,7 +60,7 @@ mod tests {
         let open = at(9, 5, 190);
         assert_eq!(both(open, start), [200, 0]);
         assert_eq!(both(at(10, 10, 270), start), [280, 280]);
-        // Whoever looked meanwhile has seen nothing of it.
+        // A `read_committed` consumer has read none of it while it was open.
         assert_eq!(both(at(10, 10, 270), open), [80, u64::MAX]);
         assert_eq!(both(at(10, 7, 270), open), [80, u64::MAX]);
         assert_eq!(both(at(11, 5, 300), open), [110, 0]);

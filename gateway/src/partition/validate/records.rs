@@ -1,4 +1,4 @@
-//! Checks of the single records of a batch: offsets, timestamps and keys.
+//! Per-record validation: offsets, timestamps and keys.
 
 use store_adapter::batch::BatchHeader;
 use store_adapter::records::{Record, Records, walk};
@@ -7,16 +7,16 @@ use super::{InvalidRecord, RecordRefusal, RefusedRecord, ValidateError};
 use crate::config::{TimestampType, TopicRules};
 
 const NO_TIMESTAMP: i64 = -1;
-/// Records that an answer names one by one; a batch may claim more than its bytes can hold.
+/// The most record errors in one response. A batch may claim more records than its bytes can hold.
 const RECORD_ERRORS_MAX: usize = 65_536;
 
-/// The rules that concern single records.
+/// Validates the records of one batch and collects their errors.
 pub(super) struct RecordCheck<'a> {
     rules: &'a TopicRules,
     header: BatchHeader,
     max_timestamp: i64,
     now_ms: i64,
-    /// The batch claims that the log set its timestamps.
+    /// The producer set the LogAppendTime attribute.
     claims_append_time: bool,
     refused: Vec<RefusedRecord>,
     timestamp_refused: bool,
@@ -26,7 +26,7 @@ impl<'a> RecordCheck<'a> {
     pub(super) fn new(rules: &'a TopicRules, header: &BatchHeader, now_ms: i64) -> Self {
         Self {
             rules,
-            // The records' own timestamps count, whatever the header claims.
+            // Clear the LogAppendTime bit, so that the records' own timestamps are checked.
             header: BatchHeader {
                 attributes: header.attributes & !0x08,
                 ..*header
@@ -48,7 +48,8 @@ impl<'a> RecordCheck<'a> {
         self.finish()
     }
 
-    /// The same for compressed records. Their decompressed size is subtracted from `budget`.
+    /// Like [`Self::plain`], for compressed records. Subtracts their decompressed size from
+    /// `budget`.
     pub(super) fn compressed(
         mut self,
         records: &[u8],
@@ -81,13 +82,14 @@ impl<'a> RecordCheck<'a> {
         Ok(())
     }
 
-    /// A compressed batch: the first record's timestamp and the largest are known, keys are not.
+    /// Checks a compressed batch by its header, which has the first and largest timestamps but no
+    /// keys.
     pub(super) fn header_only(mut self) -> Result<i64, ValidateError> {
         let header = self.header;
         self.max_timestamp = header.max_timestamp;
         match self.timestamp(header.max_timestamp) {
             Some(RecordRefusal::TimestampType) => {
-                // Every record has it.
+                // The timestamp type applies to every record.
                 for index in 0..header.records_count {
                     self.refuse(index, RecordRefusal::TimestampType);
                     if self.refused.len() == RECORD_ERRORS_MAX {
@@ -95,7 +97,7 @@ impl<'a> RecordCheck<'a> {
                     }
                 }
             }
-            // Which record has it is not known.
+            // The header does not show which record has the largest timestamp.
             Some(_) => self.timestamp_refused = true,
             None => {
                 if let Some(why) = self.timestamp(header.base_timestamp) {
