@@ -1,4 +1,5 @@
-//! From a decision to its answer: taken under the lock of the slot, durable, carried out, answered.
+//! Runs a request: decides it under the slot lock, persists the change, applies its effects and
+//! responds.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,19 +13,19 @@ use super::slot::Slot;
 use super::{SLOT_IDS_MAX, SlotCell, Txns};
 use crate::machine::txn::{self, Change, Ctx, Decision, END_WAIT_MS, Then, TxnEntry, TxnError};
 
-/// How long to wait before a decision that could not be carried out is tried again; twice as long
-/// each time, up to the second.
+/// Initial backoff between attempts to complete a prepared transaction. It doubles up to
+/// `FINISH_AGAIN_MAX`.
 const FINISH_AGAIN: Duration = Duration::from_millis(10);
 const FINISH_AGAIN_MAX: Duration = Duration::from_secs(1);
-/// How long the task that decided tries.
+/// How long the request's own task retries before it leaves the work to the reconcile pass.
 const FINISH_FOR: Duration = Duration::from_secs(10);
 
 enum Step<R> {
     Answer(R),
     NeedsId,
-    /// A change of the id is being written.
+    /// An earlier change to this ID is not durable yet.
     Busy,
-    /// Decided on anew when the slot has moved.
+    /// Decide again when the slot changes; fail with the error after this many milliseconds.
     Wait(u64, TxnError),
     Persist(
         oneshot::Receiver<Result<(), TxnError>>,
@@ -33,7 +34,7 @@ enum Step<R> {
     ),
 }
 
-/// How long a request has waited for others.
+/// A request's deadline on the monotonic clock, set when it first waits.
 #[derive(Debug, Default)]
 struct Patience(Option<Duration>);
 
@@ -46,8 +47,8 @@ impl Txns {
         self.run(id, |_| true, decide).await
     }
 
-    /// `surely`: whether an answer that nothing is written for must be one of who owns the slot. A
-    /// refusal must always be.
+    /// Runs `decide` on the ID's entry until it yields a response. `surely` returns whether a
+    /// response that involves no write needs an ownership check. A rejection always needs one.
     pub(super) async fn run<R: Clone>(
         &self,
         id: &str,
@@ -97,7 +98,8 @@ impl Txns {
                         Then::Finish(reply, late) => {
                             return self.finished(slot, &id).await.then_some(reply).ok_or(late);
                         }
-                        // Now it is in Prepare*, for which it waits.
+                        // The open transaction is now in `PrepareAbort`. The next iteration waits
+                        // for it to complete.
                         Then::AskAgain(_) => {}
                     }
                 }
@@ -105,9 +107,9 @@ impl Txns {
         }
     }
 
-    /// An answer that rests on memory alone is an answer only of who still owns the slot: one that
-    /// was taken over knows nothing of what came later, and would tell a client that a transaction
-    /// has ended which is open.
+    /// Checks on the volume that this broker still owns the slot, before a response based only on
+    /// memory. A replaced owner misses later changes, and could report an open transaction as
+    /// ended.
     pub(super) async fn owned(&self, slot: &SlotCell) -> Result<(), TxnError> {
         let (waiter, owned) = oneshot::channel();
         {
@@ -119,9 +121,9 @@ impl Txns {
         owned.await.unwrap_or(Err(TxnError::NotCoordinator))
     }
 
-    /// Looks at an id once, under the lock of its slot. What is being written of it is waited for,
-    /// but by what may be answered from memory: it only looks at what is open, and is judged again
-    /// where it is used.
+    /// Evaluates `decide` once under the slot lock. If the ID has a pending change, the request
+    /// must wait, unless its response needs no ownership check. Such a response only confirms an
+    /// open transaction, and is validated again where it is used.
     fn step<R>(
         &self,
         slot: &SlotCell,
@@ -180,8 +182,9 @@ impl Txns {
         })
     }
 
-    /// Runs what follows a change, in a task of its own, and waits until it is durable and its
-    /// fences are published. A decision is carried out behind that.
+    /// Applies a change's effects in a separate task, and waits until the change is durable and its
+    /// fences are published (`INV-T4`). If `finish` is set, the task then completes the
+    /// transaction.
     async fn carry_on(
         &self,
         slot: &SlotCell,
@@ -197,7 +200,7 @@ impl Txns {
             done.send(outcome)
                 .unwrap_or_else(|_| tracing::trace!("result dropped; the caller is gone"));
             if finish {
-                // Also behind an error: it may be decided all the same, and then its records wait.
+                // Even after an error the decision may be durable, and its records need markers.
                 txns.finish_soon(&slot, &id, outcome.is_err()).await;
             }
         };
@@ -205,7 +208,8 @@ impl Txns {
         wait.await.unwrap_or(Err(TxnError::NotCoordinator))
     }
 
-    /// What follows a change when it is durable.
+    /// Waits until a change is durable (`INV-T1`), then records it in the history and publishes its
+    /// fences.
     async fn follow(
         &self,
         slot: &SlotCell,
@@ -223,14 +227,14 @@ impl Txns {
         self.publish(change.fences).await
     }
 
-    /// Carries a decision out behind its change. What fails for a moment is tried again soon, for
-    /// somebody waits for it; what lasts is left to the reconcile pass.
+    /// Completes a newly prepared transaction. Transient failures are retried with a short backoff,
+    /// because a client is waiting. Lasting failures are left to the reconcile pass.
     ///
-    /// `again`: its fences may not be published.
+    /// Set `again` if the transaction's fence may not have been published.
     async fn finish_soon(self, slot: &SlotCell, id: &str, again: bool) {
         let clock = self.shared.env.clock.clone();
         let end = clock.monotonic() + FINISH_FOR;
-        // The service may end meanwhile.
+        // Hold only a weak reference while sleeping, so that the service can shut down.
         let weak = Arc::downgrade(&self.shared);
         let (mut txns, mut pause) = (self, FINISH_AGAIN);
         loop {
@@ -276,7 +280,8 @@ impl Txns {
         })
     }
 
-    /// Waits until nothing is prepared of an id; whether that came in time.
+    /// Waits until the ID has no prepared transaction. Returns `false` on timeout or loss of the
+    /// slot.
     async fn finished(&self, slot: &SlotCell, id: &str) -> bool {
         let mut patience = Patience::default();
         loop {
@@ -297,7 +302,7 @@ impl Txns {
         }
     }
 
-    /// Waits until the slot has moved; `false` when `ms` have passed since the first wait.
+    /// Waits for the slot to change. Returns `false` once `ms` have passed since the first wait.
     async fn wait(
         &self,
         patience: &mut Patience,

@@ -1,4 +1,4 @@
-//! The files of transaction slots, as the service needs them.
+//! The trait through which the coordinator claims, reads and writes transaction slot files.
 
 use std::fmt::Debug;
 
@@ -7,36 +7,36 @@ use store_adapter::runtime::BoxFuture;
 
 use crate::volume::format::{SlotText, TxnSlotFile};
 
-/// Why a slot was not taken over, read or replaced.
+/// Why an operation on a slot file failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SlotFileError {
     /// Another process owns the slot.
     #[error("another broker process owns the transaction slot")]
     Stale,
-    /// The file can't be what was written. It was reported and is left as it is.
+    /// The file is corrupt. It has been reported and is left unchanged.
     #[error("corrupt file: {0}")]
     Damaged(String),
-    /// It did not happen; may be tried again.
+    /// The operation had no effect and may be retried.
     #[error("{0}")]
     NotApplied(String),
-    /// It may have happened: read the file again.
+    /// The write may have been applied, so the file must be reloaded.
     #[error("the outcome of the write is unknown: {0}")]
     MaybeApplied(String),
 }
 
-/// The slot files on the volume. Its futures are awaited in io tasks only. Different slots may be
-/// read and replaced at the same time, one slot not.
+/// The slot files on the volume. Await these futures only in I/O tasks. Different slots may be
+/// accessed concurrently, but each slot allows one operation at a time.
 pub trait SlotFiles: Send + Sync + Debug + 'static {
-    /// Takes a slot over by `epoch`, reads it, and keeps what it was before it is first replaced.
-    /// Repeating it with the same epoch is no harm.
+    /// Claims a slot with `epoch` and reads it. The content found is backed up before it is first
+    /// replaced. Idempotent for the same epoch.
     fn claim(
         &self,
         slot: u32,
         epoch: OwnerEpoch,
     ) -> BoxFuture<'_, Result<TxnSlotFile, SlotFileError>>;
-    /// Reads a slot that was taken over; empty if it was never written.
+    /// Reads a claimed slot. The result is empty if the file was never written.
     fn load(&self, slot: u32) -> BoxFuture<'_, Result<TxnSlotFile, SlotFileError>>;
-    /// Whether a slot that was taken over is still owned, asked of the volume.
+    /// Checks on the volume that this process still owns a claimed slot.
     fn check(&self, slot: u32) -> BoxFuture<'_, Result<(), SlotFileError>>;
     /// Replaces a slot's file; durable when it returns `Ok`.
     fn replace(&self, slot: u32, text: SlotText) -> BoxFuture<'_, Result<(), SlotFileError>>;

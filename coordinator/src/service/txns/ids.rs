@@ -1,7 +1,7 @@
-//! The ids of a slot as they are in force, and the slot's file as it was last read or written.
+//! The current entries of a slot's transactional IDs, and the slot file's cached bytes.
 //!
-//! A file may have very many ids of which a write changes few. Its bytes are kept, and the next
-//! ones are copied from them, but for the fields that differ.
+//! A file may hold many IDs, of which one write changes few. Each ID is one JSON field, so a write
+//! copies the unchanged fields from the cache and serializes only the changed ones.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -15,53 +15,53 @@ use crate::volume::format::{Extra, FormatError, SlotText, TxnEntryFile, TxnSlotF
 #[derive(Debug)]
 struct Known {
     entry: TxnEntry,
-    /// Fields that this version does not know, where there are any.
+    /// JSON fields that this version does not recognize, preserved on rewrite.
     extra: Option<Box<Extra>>,
-    /// The decision is being carried out.
+    /// A task is completing the prepared transaction.
     finishing: bool,
-    /// The last epoch whose commit of nothing was asked to retry.
+    /// The last epoch in which a commit found no open transaction and got a retriable error.
     early_commit: Option<ProducerEpoch>,
 }
 
-/// An id. Nobody may use most of them: what is known of one is behind a pointer, for in a map there
-/// is nearly a free place for each that is taken.
+/// One ID's value in the map. The entry is boxed to save memory with many idle IDs, because a
+/// B-tree has nearly one empty place for each occupied one.
 #[derive(Debug)]
 struct Cell {
     known: Box<Known>,
-    /// Bytes of its field in the file; 0 if it is not there yet.
+    /// Length of the ID's field in the file; 0 if it has not been written yet.
     len: u32,
     /// Whether the entry is active. A scan uses this to skip idle ids without reading them.
     is_active: bool,
 }
 
-/// The field of an entry that is in force and not in the file.
+/// The serialized field of an entry that is in effect but not saved yet.
 #[derive(Debug)]
 struct Unwritten {
     field: Vec<u8>,
-    /// It is in the write that is under way.
+    /// Whether the in-flight write includes this field.
     taken: bool,
 }
 
-/// The write that is under way.
+/// The in-flight write.
 #[derive(Debug)]
 struct Writing {
     text: SlotText,
-    /// Bytes of the fields in which it differs from the file.
+    /// The new lengths of the fields that this write changes.
     lens: Vec<(Arc<str>, usize)>,
 }
 
-/// The ids.
+/// The transactional IDs of one slot.
 #[derive(Debug, Default)]
 pub(super) struct Ids {
     cells: BTreeMap<Arc<str>, Cell>,
     unwritten: BTreeMap<Arc<str>, Unwritten>,
-    /// The file: the fields of `cells`, in their order.
+    /// The file as last read or written. Its fields are in the same order as `cells`.
     text: SlotText,
     writing: Option<Writing>,
 }
 
 impl Ids {
-    /// Those of a file that was read.
+    /// Builds the entries and the cached bytes from a loaded file.
     pub(super) fn of(file: TxnSlotFile, now_ms: i64) -> Result<Self, FormatError> {
         let mut cells = Vec::with_capacity(file.ids.len());
         let none = SlotText::default();
@@ -83,7 +83,7 @@ impl Ids {
         self.cells.len()
     }
 
-    /// Bytes of the file that would have what is in force.
+    /// The size that the file would have with the current entries.
     pub(super) fn bytes(&self) -> usize {
         let len = |id: &Arc<str>| self.cells.get(id).map_or(0, Cell::len);
         let before: usize = self.unwritten.keys().map(len).sum();
@@ -100,20 +100,19 @@ impl Ids {
         cells.map(|(id, cell)| (id, &cell.known.entry))
     }
 
-    /// The ids whose transaction has begun and is not complete.
+    /// IDs with an open or prepared transaction, or with an unconfirmed decision.
     pub(super) fn active(&self) -> impl Iterator<Item = (&Arc<str>, &TxnEntry)> {
         let cells = self.cells.iter().filter(|(_, cell)| cell.is_active);
         cells.map(|(id, cell)| (id, &cell.known.entry))
     }
 
-    /// Marks whether the decision of an id is being carried out; what it was. `None`: there is no
-    /// such id.
+    /// Sets the ID's `finishing` flag and returns its old value, or `None` if the ID is unknown.
     pub(super) fn finishing(&mut self, id: &str, finishing: bool) -> Option<bool> {
         let cell = self.cells.get_mut(id)?;
         Some(std::mem::replace(&mut cell.known.finishing, finishing))
     }
 
-    /// Notes a commit that found no transaction; whether it is the first of the current epoch.
+    /// Notes a commit that found no transaction. Returns whether it is the current epoch's first.
     pub(super) fn first_early_commit(&mut self, id: &str, session: Session) -> bool {
         self.cells.get_mut(id).is_some_and(|cell| {
             let known = &mut cell.known;
@@ -122,7 +121,7 @@ impl Ids {
         })
     }
 
-    /// The field that an id would have with this entry.
+    /// Serializes `entry` as the ID's field in the file, keeping any unrecognized fields.
     pub(super) fn field(&self, id: &str, entry: &TxnEntry) -> Result<Vec<u8>, FormatError> {
         let known = self.cells.get(id).map(|cell| &cell.known);
         let none = Extra::new();
@@ -130,7 +129,7 @@ impl Ids {
         TxnEntryFile::of(entry, extra.unwrap_or(&none)).field(id)
     }
 
-    /// Bytes of the field of what is in force of an id.
+    /// Serialized length of the ID's current entry.
     pub(super) fn field_len(&self, id: &str) -> usize {
         match self.unwritten.get(id) {
             Some(unwritten) => unwritten.field.len(),
@@ -138,7 +137,7 @@ impl Ids {
         }
     }
 
-    /// Puts an entry into force that the file does not have, of an id that there is.
+    /// Updates an existing ID in memory, leaving `field` for the next write to save.
     pub(super) fn put_unwritten(&mut self, id: &str, entry: TxnEntry, field: Vec<u8>) {
         let it = (Bound::Included(id), Bound::Included(id));
         if let Some((id, cell)) = self.cells.range_mut::<str, _>(it).next() {
@@ -149,8 +148,8 @@ impl Ids {
         }
     }
 
-    /// Begins a write of what is in force and of `changed`, which are the fields of the ids that
-    /// will be in force when it is done; an empty one is of an id that goes.
+    /// Starts a write and returns the new file: the current entries with `changed` applied. Those
+    /// changes take effect in `written`. An empty field removes its ID.
     pub(super) fn write<'a>(
         &mut self,
         changed: impl Iterator<Item = (&'a Arc<str>, &'a [u8])>,
@@ -186,14 +185,14 @@ impl Ids {
         self.writing.is_some()
     }
 
-    /// The write was done: what was to change is in force now. `None`: the id goes.
+    /// Applies the changes of a successful write. `None` removes the ID.
     pub(super) fn written(
         &mut self,
         changed: impl IntoIterator<Item = (Arc<str>, Option<TxnEntry>)>,
     ) {
         self.unwritten.retain(|_, unwritten| !unwritten.taken);
         for (id, next) in changed {
-            // What was put meanwhile is of the entry before.
+            // An in-memory update made during the write was based on the entry being replaced.
             self.unwritten.remove(&id);
             let Some(entry) = next else {
                 self.cells.remove(&id);
@@ -214,7 +213,7 @@ impl Ids {
         }
     }
 
-    /// The write was not done.
+    /// Abandons the in-flight write. Unsaved entries are included in the next one.
     pub(super) fn not_written(&mut self) {
         self.writing = None;
         for unwritten in self.unwritten.values_mut() {

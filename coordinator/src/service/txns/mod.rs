@@ -1,11 +1,13 @@
-//! The transactional ids that this broker coordinates.
+//! The transaction coordinator: serves the transactional IDs in this broker's slots.
 //!
-//! Decisions are the machine's. One is taken under the lock of its slot, becomes durable with
-//! whatever else waits for the slot's file, and only then is carried out and answered. What carries
-//! it out runs in a task of its own: a request that is dropped cancels nothing.
+//! The pure functions in `machine::txn` decide each request under the lock of its slot. The change
+//! is made durable first, in a write shared with the slot's other pending changes. Its effects
+//! (fences, markers, offset decisions) and the response follow (`INV-T1`). Effects run in their own
+//! task, so dropping a request does not cancel them.
 //!
-//! Complete* is derivable from Prepare* by doing it all again, so it is in force in memory at once
-//! and is written with the next change of the slot, or by the next pass.
+//! `CompleteCommit` and `CompleteAbort` can be derived from the prepared state by repeating the
+//! effects. They therefore apply in memory immediately, and are saved with the slot's next write or
+//! by [`Txns::flush`].
 
 mod decide;
 mod files;
@@ -42,10 +44,10 @@ use crate::machine::txn::{
 };
 use crate::slot_hash::fnv1a32;
 
-/// Ids of one slot in memory; a new one beyond them is answered as not available.
+/// Maximum IDs per slot. Further new IDs get `COORDINATOR_NOT_AVAILABLE (15)`.
 pub const SLOT_IDS_MAX: usize = 1 << 16;
 
-/// What of the configuration transactions use.
+/// Settings of the transaction coordinator.
 #[derive(Debug, Clone)]
 pub struct TxnConfig {
     /// `transaction.max.timeout.ms`.
@@ -66,7 +68,8 @@ impl Default for TxnConfig {
     }
 }
 
-/// The service; clones share it. When the last one is dropped its io tasks end.
+/// A shared handle to the transaction coordinator. Its I/O tasks end when the last clone is
+/// dropped.
 #[derive(Debug, Clone)]
 pub struct Txns {
     shared: Arc<Shared>,
@@ -80,13 +83,13 @@ struct Shared {
     config: TxnConfig,
     version: AtomicI8,
     ports: TxnPorts,
-    /// How many slots the cluster has.
+    /// Number of transaction slots in the cluster.
     count: u32,
     /// Every slot, whether this broker owns it or not.
     slots: BTreeMap<u32, SlotCell>,
     queue: Arc<WriteQueue>,
     counters: Arc<TxnCounters>,
-    /// A slot was read again: what was finished in memory may have to be finished again.
+    /// Notified after a slot is reloaded, which may lose completions that were only in memory.
     reread: Arc<Notify>,
 }
 
@@ -97,8 +100,8 @@ impl Drop for Shared {
 }
 
 impl Txns {
-    /// Starts the service on the slots that this broker owns, of `count` that the cluster has.
-    /// Their ids are answered with a retriable error until they are taken over and read.
+    /// Starts the coordinator for the `owned` slots, out of `count` in the cluster. Requests get a
+    /// retriable error until their slot is claimed and loaded.
     pub fn start(
         env: &Env,
         config: TxnConfig,
@@ -143,7 +146,7 @@ impl Txns {
         txns
     }
 
-    /// Makes `owned` the slots of this broker: takes over the new ones, and forgets the others.
+    /// Sets this broker's slots to `owned`: claims the new ones and unloads those not listed.
     pub fn assign(&self, owned: Vec<(u32, OwnerEpoch)>) {
         let owned = BTreeMap::from_iter(owned);
         for (number, slot) in &self.shared.slots {
@@ -155,41 +158,42 @@ impl Txns {
         }
     }
 
-    /// Counts of writes.
+    /// Counters of slot file writes.
     pub fn counters(&self) -> &Arc<TxnCounters> {
         &self.shared.counters
     }
 
-    /// Completes when a slot has been read again behind a write of unknown outcome, since the last
-    /// time: decisions that were carried out may have to be carried out again. For one who waits.
+    /// Completes once a slot has been reloaded after a write with an unknown outcome. Transactions
+    /// that were complete only in memory must then be completed again. Supports one waiter; a
+    /// reload between two calls is not missed.
     pub fn reread(&self) -> BoxFuture<'static, ()> {
         let reread = Arc::clone(&self.shared.reread);
         Box::pin(async move { reread.notified().await })
     }
 
-    /// The finalized `transaction.version` has changed.
+    /// Updates the finalized `transaction.version`.
     pub fn set_version(&self, version: i8) {
         self.shared.version.store(version, Ordering::Relaxed);
     }
 
-    /// Slots that can't be answered for yet.
+    /// Number of slots that are still being claimed or loaded.
     pub fn slots_loading(&self) -> usize {
         let slots = self.shared.slots.values();
         let loading = |slot: &&SlotCell| slot.lock().check() == Err(TxnError::CoordinatorLoading);
         slots.filter(loading).count()
     }
 
-    /// The slot of an id.
+    /// The slot that a transactional ID hashes to.
     fn slot(&self, id: &str) -> Result<&SlotCell, TxnError> {
         let number = fnv1a32(id.as_bytes()).checked_rem(self.shared.count);
         let slot = number.and_then(|number| self.shared.slots.get(&number));
         slot.ok_or(TxnError::NotCoordinator)
     }
 
-    /// What is known of an id; `None` if nothing is.
+    /// The state of a transactional ID, or `None` if the ID is unknown.
     ///
     /// # Errors
-    /// Where its slot can't be answered for.
+    /// If its slot is loading, corrupt or owned by another broker.
     pub fn describe(&self, id: &str) -> Result<Option<TxnEntry>, TxnError> {
         let slot = self.slot(id)?.lock();
         if !planted(Fault::UnreadShown) {
@@ -198,10 +202,10 @@ impl Txns {
         Ok(slot.entry(id).cloned())
     }
 
-    /// InitProducerId.
+    /// Handles InitProducerId for a transactional producer.
     ///
     /// # Errors
-    /// As the machine's, and where the slot can't be answered for or written.
+    /// If the state machine rejects the request, or the slot is unavailable or cannot be written.
     pub async fn init_producer_id(
         &self,
         id: &str,
@@ -215,8 +219,8 @@ impl Txns {
             .await
     }
 
-    /// Whether the session before a new one could be fenced now. A client whose fence can't be
-    /// published asks again, and each time would raise the epoch.
+    /// Checks that the ID's current producer could be fenced now. Otherwise the client would retry
+    /// after each failure to publish the fence, and each retry would bump the epoch.
     async fn can_fence(&self, id: &str) -> Result<(), TxnError> {
         if self.slot(id)?.lock().entry(id).is_none() {
             return Ok(());
@@ -232,7 +236,7 @@ impl Txns {
         })
     }
 
-    /// AddPartitionsToTxn of a client, and the addition that Produce implies.
+    /// Adds partitions to a transaction, for AddPartitionsToTxn or implicitly for Produce.
     ///
     /// # Errors
     /// As [`Txns::init_producer_id`].
@@ -245,15 +249,15 @@ impl Txns {
         client: Option<&Client>,
     ) -> Result<Added, TxnError> {
         self.decide(id, |entry, ctx| {
-            // A name may have got to another topic while this waited: the partitions of that one
-            // stay.
+            // A topic may have been deleted and recreated while this request waited. Its stale ID
+            // must not displace the new topic's partitions from the transaction.
             let named: Vec<Named> = named.iter().map(|one| self.still_there(one)).collect();
             txn::add_partitions(entry, session, &named, class, client, ctx)
         })
         .await
     }
 
-    /// What a request names, without the id of a topic that is gone.
+    /// Copies a requested partition, clearing its topic ID if that topic has been deleted.
     fn still_there(&self, one: &Named) -> Named {
         let home = (self.shared.ports.homes).partition(&one.topic, one.topic_id, one.partition);
         Named {
@@ -262,7 +266,7 @@ impl Txns {
         }
     }
 
-    /// AddOffsetsToTxn, and the addition that TxnOffsetCommit implies.
+    /// Adds a group to a transaction, for AddOffsetsToTxn or implicitly for TxnOffsetCommit.
     ///
     /// # Errors
     /// As [`Txns::init_producer_id`].
@@ -280,7 +284,7 @@ impl Txns {
         .await
     }
 
-    /// Which of the partitions are not in the open transaction.
+    /// Reports which of the `asked` partitions are missing from the open transaction.
     ///
     /// # Errors
     /// As [`Txns::init_producer_id`].
@@ -290,8 +294,9 @@ impl Txns {
         session: Session,
         asked: &[Named],
     ) -> Result<Verified, TxnError> {
-        // For each first batch of a transaction on a partition: what an owner that was taken over
-        // approves, the partition refuses that has the marker of that number already.
+        // This runs for a transaction's first batch on each partition, so success skips the
+        // ownership check. If a replaced owner approves a transaction that has ended, the partition
+        // already has its marker and rejects the batch.
         let lacks = |verified: &Verified| !verified.missing.is_empty();
         self.run(id, lacks, |entry, _| {
             txn::verify_partitions(entry, session, asked)
@@ -299,7 +304,7 @@ impl Txns {
         .await
     }
 
-    /// The number of the open transaction, if the group is in it.
+    /// The sequence number of the open transaction, or `None` if the group is not in it.
     ///
     /// # Errors
     /// As [`Txns::init_producer_id`].
@@ -315,11 +320,12 @@ impl Txns {
         .await
     }
 
-    /// EndTxn: answered when every marker and decision is durable, here or queued.
+    /// Handles EndTxn. Returns once every marker and offset decision is durable, either locally or
+    /// in another broker's marker queue.
     ///
     /// # Errors
-    /// As [`Txns::init_producer_id`]; [`TxnError::CoordinatorNotAvailable`] if that takes longer
-    /// than [`txn::END_WAIT_MS`]: it stays decided, and is finished.
+    /// As [`Txns::init_producer_id`]. Also [`TxnError::CoordinatorNotAvailable`] after
+    /// [`txn::END_WAIT_MS`]; the decision then stands and is completed in the background.
     pub async fn end_txn(&self, id: &str, request: &EndTxn) -> Result<EndReply, TxnError> {
         let ended = self
             .decide(id, |entry, ctx| txn::end_txn(entry, request, ctx))

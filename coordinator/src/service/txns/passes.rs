@@ -1,5 +1,8 @@
-//! What is done without a client: carrying decisions out, timing out, forgetting. Whoever has a
-//! clock asks what there is to do, and does it id by id.
+//! Completes prepared transactions, and does the coordinator's background work: timeouts, ID
+//! expiration and tracking of marker queue entries.
+//!
+//! This module has no periodic tasks. The broker's periodic passes list the IDs that need work,
+//! then call the matching method for each.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,20 +20,20 @@ use crate::machine::txn::{
 use crate::service::marker_queue::QueueName;
 use crate::volume::format::MarkerQueueFile;
 
-/// An entry that must be in the queue of a broker until it is confirmed.
+/// An entry that must stay in a broker's marker queue until that broker confirms it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OwedFile {
-    /// Whose queue.
+    /// The broker that must apply the entry.
     pub broker: BrokerId,
-    /// The epoch of the records.
+    /// The producer epoch of the transaction's records.
     pub record_epoch: ProducerEpoch,
-    /// Number of the transaction.
+    /// The transaction's sequence number.
     pub txn_seq: u64,
-    /// The content.
+    /// The content of the entry's file.
     pub file: MarkerQueueFile,
 }
 
-/// The decision of an id is being carried out. Whoever does may be dropped anywhere.
+/// Marks an ID's transaction as being completed. Clears the mark on drop, even if cancelled.
 struct Finishing<'a> {
     slot: &'a SlotCell,
     id: &'a str,
@@ -68,7 +71,7 @@ fn seems_void(state: &Slot, name: QueueName, file: &MarkerQueueFile) -> bool {
     !about_to && !owes
 }
 
-/// What nobody has yet, or nobody can say who has.
+/// Describes the first partition without a known leader, or group without a known coordinator.
 fn homeless(what: &OwedEntry) -> String {
     let mut partitions = what.partitions.iter();
     let first = partitions.find_map(|(topic, numbers)| Some((topic, numbers.first()?)));
@@ -80,22 +83,22 @@ fn homeless(what: &OwedEntry) -> String {
 }
 
 impl Txns {
-    /// Open transactions that are past their timeout at `now_ms`, ms since the Unix epoch.
+    /// IDs whose open transaction has timed out at `now_ms` (milliseconds since the Unix epoch).
     pub fn overdue(&self, now_ms: i64) -> Vec<Arc<str>> {
         self.select(|entry| txn::is_overdue(entry, now_ms))
     }
 
-    /// Decided transactions whose markers and decisions are not all carried out.
+    /// IDs whose transaction is in `PrepareCommit` or `PrepareAbort`.
     pub fn unfinished(&self) -> Vec<Arc<str>> {
         self.select(|entry| entry.state.prepared().is_some())
     }
 
-    /// Ids that are owed something by other brokers.
+    /// IDs with markers or offset decisions that other brokers have not confirmed yet.
     pub fn owed(&self) -> Vec<Arc<str>> {
         self.select(TxnEntry::owes)
     }
 
-    /// Ids that nobody has used for `transactional.id.expiration.ms`.
+    /// IDs that have been unused for `transactional.id.expiration.ms`.
     pub fn expired(&self, now_ms: i64) -> Vec<Arc<str>> {
         let expiration_ms = self.shared.config.expiration_ms;
         self.select(|entry| txn::is_expired(entry, now_ms, expiration_ms))
@@ -113,12 +116,13 @@ impl Txns {
         found
     }
 
-    /// Aborts a transaction that is overdue by now; whether it was: nothing if it has ended. Nor
-    /// while its session can't be fenced: it would be decided and not carried out, and its client,
-    /// which may be alive, could not commit it any more.
+    /// Aborts the ID's transaction if it is still open and has timed out. Returns whether it did.
+    ///
+    /// Does not abort while fences cannot be published. The abort could not be completed, and a
+    /// producer that is still alive could no longer commit.
     ///
     /// # Errors
-    /// As EndTxn, and while no fence can be published.
+    /// As [`Txns::end_txn`], and while fences cannot be published.
     pub async fn reap(&self, id: &str) -> Result<bool, TxnError> {
         self.can_fence(id).await?;
         self.decide(id, |entry, ctx| match entry {
@@ -128,10 +132,10 @@ impl Txns {
         .await
     }
 
-    /// Carries a decision out, as far as can be now. Whether nothing is prepared any more.
+    /// Tries once to complete the ID's prepared transaction. Returns whether none remains.
     ///
     /// # Errors
-    /// Where the slot can't be answered for.
+    /// If the slot is loading, corrupt or owned by another broker.
     pub async fn reconcile(&self, id: &str) -> Result<bool, TxnError> {
         let slot = self.slot(id)?;
         if let Err(error) = self.finish(slot, id, true).await {
@@ -143,10 +147,10 @@ impl Txns {
         Ok(entry.is_none_or(|entry| entry.state.prepared().is_none()))
     }
 
-    /// Forgets an id that has expired by now; nothing if it has not.
+    /// Removes the ID if it is still expired.
     ///
     /// # Errors
-    /// Where the slot can't be answered for or written.
+    /// If the slot is unavailable or cannot be written.
     pub async fn expire(&self, id: &str) -> Result<(), TxnError> {
         let expiration_ms = self.shared.config.expiration_ms;
         self.decide(id, |entry, ctx| match entry {
@@ -156,11 +160,11 @@ impl Txns {
         .await
     }
 
-    /// Drops what a broker has carried out, as its done file says; whether anything of it was owed.
-    /// Only then may the file go.
+    /// Removes the pending markers and offset decisions that a broker's done file confirms. Returns
+    /// whether any were pending. The done file may be deleted only after this call.
     ///
     /// # Errors
-    /// Where the slot can't be answered for or written.
+    /// If the slot is unavailable or cannot be written.
     pub async fn confirm(
         &self,
         id: &str,
@@ -172,10 +176,10 @@ impl Txns {
             .await
     }
 
-    /// Drops what is owed to topics that are proven to be gone; whether there was any.
+    /// Drops the pending markers of deleted topics. Returns whether there were any.
     ///
     /// # Errors
-    /// Where the slot can't be answered for or written.
+    /// If the slot is unavailable or cannot be written.
     pub async fn forget_deleted(
         &self,
         id: &str,
@@ -185,10 +189,10 @@ impl Txns {
             .await
     }
 
-    /// What an id is owed, as the entries that must be in the queues.
+    /// The marker queue entries that must exist for the ID's unconfirmed decisions.
     ///
     /// # Errors
-    /// Where the slot can't be answered for.
+    /// If the slot is loading, corrupt or owned by another broker.
     pub fn owed_entries(&self, id: &str) -> Result<Vec<OwedFile>, TxnError> {
         let state = self.slot(id)?.lock();
         state.check()?;
@@ -207,11 +211,12 @@ impl Txns {
         Ok(entries)
     }
 
-    /// Gives what an id is owed to those who lead it now; whether anything moved. The entries of
-    /// the new ones are to be put, before those that nobody is owed any more are removed.
+    /// Reassigns the ID's pending markers and offset decisions to the current leaders and group
+    /// coordinators. Returns whether any moved. The caller must write the new queue entries before
+    /// it removes the obsolete ones.
     ///
     /// # Errors
-    /// Where the slot can't be answered for or written.
+    /// If the slot is unavailable or cannot be written.
     pub async fn reroute(&self, id: &str, own: BrokerId) -> Result<bool, TxnError> {
         let homes = &self.shared.ports.homes;
         self.amend(id, |entry| {
@@ -222,14 +227,14 @@ impl Txns {
         .await
     }
 
-    /// Whether a queue entry, or the done file of one, means nothing any more: its id is
-    /// coordinated here, as the volume has it, and neither owed what it says nor about to be.
+    /// Whether a queue entry or its done file is obsolete: this broker owns the ID's slot, and the
+    /// entry matches neither an unconfirmed decision nor the prepared transaction.
     pub async fn is_void(&self, name: QueueName, file: &MarkerQueueFile) -> bool {
         let Ok(slot) = self.slot(&file.transactional_id) else {
             return false;
         };
         let void = seems_void(&slot.lock(), name, file);
-        // Of what was owed since another took over nothing is known here.
+        // A replaced owner does not know which entries its successor has queued.
         void && self.owned(slot).await.is_ok()
     }
 
@@ -245,7 +250,7 @@ impl Txns {
         .await
     }
 
-    /// Has every slot written that holds what could be derived again.
+    /// Schedules a write of every slot that has unsaved, derivable changes.
     pub fn flush(&self) {
         for slot in self.shared.slots.values() {
             let mut state = slot.lock();
@@ -255,7 +260,7 @@ impl Txns {
         }
     }
 
-    /// The same, and waits until it is written, or `patience` is over.
+    /// Like [`Self::flush`], but waits up to `patience` for the writes.
     pub async fn flushed(&self, patience: Duration) {
         let late = self.shared.env.clock.sleep(patience);
         let written = async {
@@ -277,7 +282,7 @@ impl Txns {
         }
     }
 
-    /// What tells that a slot moved which has something to be written; `None` if it has not.
+    /// Schedules a write and subscribes to the slot's changes. `None` if nothing is unsaved.
     fn flushing(&self, slot: &SlotCell) -> Option<watch::Receiver<u64>> {
         let mut state = slot.lock();
         if !state.is_unwritten() {
@@ -287,8 +292,8 @@ impl Txns {
         Some(state.moved.subscribe())
     }
 
-    /// Carries a decision out, as far as can be now; one at a time for each id: nothing while
-    /// somebody else does.
+    /// Tries once to complete the ID's prepared transaction, unless it is marked as being completed
+    /// by another task. If `again` is set, republishes its fence first.
     pub(super) async fn finish(
         &self,
         slot: &SlotCell,
@@ -314,7 +319,7 @@ impl Txns {
             (owed, self.ctx(&state, None).slot_epoch)
         };
         let ports = &self.shared.ports;
-        // Whoever decided may have ended before it published.
+        // The task or broker that decided may have stopped before it published the fence.
         if let Some(fence) = owed.fence().filter(|_| again) {
             ports.fences.publish(vec![fence]).await?;
         }
@@ -323,7 +328,7 @@ impl Txns {
             |topic, topic_id, partition| ports.homes.partition(topic, topic_id, partition),
             |group| ports.homes.group(group),
         );
-        // What can't be carried out in one place holds no other up.
+        // A failure at one broker does not hold up the others.
         let mut outcome = self.write_here(&owed, &plan.local, epoch).await;
         let now_ms = self.shared.env.clock.wall_ms();
         for (broker, entry) in &plan.remote {
@@ -356,7 +361,7 @@ impl Txns {
             ports.markers.write(order, epoch).await?;
         }
         if !local.groups.is_empty() {
-            // Behind the markers: offsets show when the records do.
+            // After the markers, so that offsets never become visible before the local records.
             let groups = local.groups.clone();
             ports.groups.decide(groups, owed.end()).await?;
         }
@@ -375,7 +380,7 @@ impl Txns {
         let entry = state.entry(id).filter(|_| state.check().is_ok());
         let same = entry.filter(|entry| txn::owed_by(entry).as_ref() == Some(owed));
         let Some(change) = same.and_then(|entry| txn::complete(entry, plan, &ctx)) else {
-            // Somebody else was here, or the file is being read again.
+            // Another task completed the transaction, or the slot is no longer ready.
             return Ok(());
         };
         let start_ms = same.and_then(|entry| entry.start_ms);

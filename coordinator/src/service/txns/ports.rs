@@ -1,5 +1,6 @@
-//! What carries decisions out: markers, group decisions, fences, queue entries, history. All of it
-//! may be asked for twice, and each does nothing the second time.
+//! The traits through which the coordinator applies its decisions: markers, offset decisions,
+//! fences, marker queue entries and history. Any call may be retried, so effects must be
+//! idempotent.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -15,23 +16,23 @@ use crate::service::groups::Offsets;
 use crate::service::producer_ids::{ProducerIdError, ProducerIds};
 use crate::volume::format::MarkerQueueFile;
 
-/// Something was not done, or may not have been; it is asked for again.
+/// An operation failed or its outcome is unknown. The coordinator retries it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct PortError(pub String);
 
-/// What a port answers.
+/// The future that a fallible port operation returns.
 pub type Done<'a> = BoxFuture<'a, Result<(), PortError>>;
 
-/// Producer ids that nobody ever had.
+/// Allocates producer IDs that have never been used.
 pub trait ProducerIdSource: Send + Sync + Debug + 'static {
-    /// The next one.
+    /// Returns a new producer ID.
     fn next_id(&self) -> BoxFuture<'_, Result<ProducerId, ProducerIdError>>;
 }
 
-/// Who has a partition, or a group.
+/// Looks up partition leaders and group coordinators.
 pub trait Homes: Send + Sync + Debug + 'static {
-    /// The leader of a partition of the topic with that id; by name, where it is not known.
+    /// The leader of a partition. The topic is found by `id`, or by name if `id` is `None`.
     fn partition(&self, topic: &str, id: Option<Uuid>, partition: i32) -> Home;
     /// The coordinator of a group.
     fn group(&self, group: &str) -> Home;
@@ -43,28 +44,29 @@ pub trait Homes: Send + Sync + Debug + 'static {
 
 /// Writes markers to partitions that this broker leads.
 pub trait MarkerSink: Send + Sync + Debug + 'static {
-    /// Done when the markers of all of `order.partitions` are durable. A partition that has a
-    /// marker of that producer and number, or of a later one, has it already.
+    /// Completes when the marker is durable on all of `order.partitions`. Skips a partition that
+    /// already has this producer's marker for the same or a later transaction.
     fn write(&self, order: Dispatch, coordinator_epoch: i32) -> Done<'_>;
 }
 
-/// Decides staged offsets of groups that this broker coordinates.
+/// Commits or drops the staged offsets of groups that this broker coordinates.
 pub trait GroupDecisions: Send + Sync + Debug + 'static {
-    /// Done when the decision is durable in all of `groups`.
+    /// Completes when the decision is durable in all of `groups`.
     fn decide(&self, groups: Groups, end: TxnEnd) -> Done<'_>;
 }
 
-/// Refuses data of producers everywhere.
+/// Publishes fences, which make every broker reject a fenced producer's data batches.
 pub trait FenceSink: Send + Sync + Debug + 'static {
-    /// Whether fences can be published, as far as is known: after a failure that is tried.
+    /// Checks that fences can be published. Tries a write only if the last one failed.
     fn ready(&self) -> Done<'_>;
-    /// Done when the fences are durable and in force here.
+    /// Completes when the fences are durable and in effect on this broker.
     fn publish(&self, fences: Vec<Fence>) -> Done<'_>;
 }
 
-/// Queues markers and group decisions for other brokers.
+/// Queues markers and offset decisions for other brokers.
 pub trait MarkerQueue: Send + Sync + Debug + 'static {
-    /// Done when the entry is durable. It is named after the epoch of the records.
+    /// Completes when the entry is durable. Its file name includes `record_epoch`, the producer
+    /// epoch of the transaction's records.
     fn enqueue(
         &self,
         to: BrokerId,
@@ -73,33 +75,33 @@ pub trait MarkerQueue: Send + Sync + Debug + 'static {
     ) -> Done<'_>;
 }
 
-/// Keeps what happened, for people. Never waited for.
+/// Records transaction history for operators. Must not block.
 pub trait HistorySink: Send + Sync + Debug + 'static {
-    /// Takes one transition of an id, which is durable or can be derived.
+    /// Records one state transition, which is durable or can be derived from durable state.
     fn record(&self, slot: u32, transactional_id: &str, transition: &Transition);
 
-    /// Takes the time from the start of a transaction to its completion.
+    /// Records the time from the start of a transaction to its completion.
     fn completed(&self, commit: bool, duration_ms: i64) {
         let _ = (commit, duration_ms);
     }
 }
 
-/// All of them.
+/// The coordinator's dependencies on the rest of the broker.
 #[derive(Debug, Clone)]
 pub struct TxnPorts {
-    /// Producer ids.
+    /// Allocates producer IDs.
     pub ids: Arc<dyn ProducerIdSource>,
-    /// Leaders and coordinators.
+    /// Looks up partition leaders and group coordinators.
     pub homes: Arc<dyn Homes>,
-    /// Markers.
+    /// Writes markers to local partitions.
     pub markers: Arc<dyn MarkerSink>,
-    /// Group decisions.
+    /// Commits or drops the staged offsets of local groups.
     pub groups: Arc<dyn GroupDecisions>,
-    /// Fences.
+    /// Publishes producer fences.
     pub fences: Arc<dyn FenceSink>,
-    /// The queues of other brokers.
+    /// Writes to the marker queues of other brokers.
     pub queue: Arc<dyn MarkerQueue>,
-    /// History.
+    /// Records transaction history.
     pub history: Arc<dyn HistorySink>,
 }
 
@@ -112,8 +114,8 @@ impl ProducerIdSource for ProducerIds {
 impl GroupDecisions for Offsets {
     fn decide(&self, groups: Groups, end: TxnEnd) -> Done<'_> {
         Box::pin(async move {
-            // Ordered first, so that they share what can be shared, then awaited. One that can't be
-            // decided holds no other up.
+            // Submit all decisions before awaiting any, so that their writes can overlap. One
+            // group's failure does not stop the others.
             let mut outcome = Ok(());
             let mut waiting = Vec::new();
             for group in &groups {

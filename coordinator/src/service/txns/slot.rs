@@ -1,9 +1,9 @@
-//! One slot in memory: what is known of its ids, and what waits to become durable.
+//! One transaction slot in memory: the state of its IDs, and the changes waiting to be written.
 //!
-//! An id has at most one change that is not durable yet; requests for it wait for that one. The
-//! changes of different ids share a write. A write that certainly did not happen drops its changes.
-//! After one that may have happened the file is read and, because a sync that failed once proves
-//! nothing later, written again before anything is decided.
+//! An ID has at most one pending change, and later requests for that ID wait for it. Changes to
+//! different IDs share one write. A write that definitely failed drops its changes. After a write
+//! with an unknown outcome, the file is reloaded and rewritten before any request is served. The
+//! rewrite is needed because, after a failed sync, a later sync does not prove durability.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,68 +17,68 @@ use crate::machine::txn::{Session, TxnEntry, TxnError, TxnState};
 use crate::slot_hash::fnv1a32;
 use crate::volume::format::{Format, SlotText, TxnSlotFile};
 
-/// What is known of the slot's file.
+/// The slot's stage in loading and ownership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// It is to be taken over.
+    /// The slot must be claimed and loaded.
     Claim,
-    /// A write may have happened: it is to be read.
+    /// A write had an unknown outcome, so the file must be reloaded.
     Reload,
-    /// It was read, and is to be written again.
+    /// The file was reloaded and must be rewritten to make it durable.
     Rewrite,
-    /// Its ids can be answered for.
+    /// The slot serves requests.
     Ready,
-    /// It can't be what was written.
+    /// The file is corrupt.
     Damaged,
-    /// Another process has it.
+    /// This process does not own the slot.
     Lost,
 }
 
-/// Who waits for a change.
+/// Delivers the result of a write or an ownership check to a waiting request.
 pub(super) type Waiter = oneshot::Sender<Result<(), TxnError>>;
 
-/// A change of an id that is not durable yet.
+/// A change to an ID that is not durable yet.
 #[derive(Debug)]
 struct Pending {
-    /// The entry afterwards; `None` removes the id.
+    /// The new entry; `None` removes the ID.
     next: Option<TxnEntry>,
-    /// Its field in the file.
+    /// The new entry, serialized as a JSON field of the slot file.
     field: Vec<u8>,
     waiter: Option<Waiter>,
-    /// It is in the write that is under way.
+    /// Whether the in-flight write includes this change.
     taken: bool,
 }
 
-/// A slot.
+/// The in-memory state of one transaction slot.
 #[derive(Debug)]
 pub(super) struct Slot {
     pub(super) number: u32,
     pub(super) epoch: OwnerEpoch,
     pub(super) phase: Phase,
-    /// The epoch by which the assignment gives the slot to this broker, if it does.
+    /// The owner epoch with which the slot is assigned to this broker, if it is.
     assigned: Option<OwnerEpoch>,
-    /// It is to be taken over by that epoch, when no writer is working on it any more.
+    /// The slot is newly assigned, and must be claimed once any in-flight operation ends.
     gained: bool,
-    /// How often in a row it was found damaged.
+    /// Consecutive attempts that found the file corrupt.
     pub(super) damaged_looks: u32,
-    /// What is in force.
+    /// The current entries, without the pending changes.
     ids: Ids,
     pending: BTreeMap<Arc<str>, Pending>,
-    /// Entries moved that are derivable: written with the next change, or by the next pass.
+    /// There may be unsaved, derivable changes. The next write or flush saves them.
     soft: bool,
-    /// Why decisions are not carried out, by the ids that have them: as the last try found.
+    /// For each ID, why the last attempt to complete its transaction failed.
     stuck: BTreeMap<Arc<str>, Arc<str>>,
-    /// Who wants to know whether the slot is still owned, as the volume has it from now on.
+    /// Requests waiting for an ownership check that has not started yet.
     sure: Vec<Waiter>,
-    /// Those whom the work under way answers.
+    /// Requests whose ownership check is the in-flight operation.
     asked: Vec<Waiter>,
-    /// In the queue of the writers, with one of them, or waiting to be tried again.
+    /// The slot is in the write queue, held by a writer, or waiting for a retry.
     pub(super) queued: bool,
-    /// Counts what may concern those who wait.
+    /// Incremented on each change that waiting requests should re-examine.
     pub(super) moved: watch::Sender<u64>,
 }
 
-/// What a writer does next.
+/// The next file operation for a writer to perform.
 #[derive(Debug)]
 pub(super) enum Work {
     Claim(OwnerEpoch),
@@ -88,7 +88,7 @@ pub(super) enum Work {
 }
 
 impl Slot {
-    /// A slot that another broker has.
+    /// Creates a slot that this broker does not own.
     pub(super) fn new(number: u32) -> Self {
         Self {
             number,
@@ -108,8 +108,8 @@ impl Slot {
         }
     }
 
-    /// Follows the assignment. Any change of the epoch discards all that is known: another broker
-    /// may have had the slot in between.
+    /// Applies the assignment. Any change of epoch discards the in-memory state, because another
+    /// broker may have owned the slot in between.
     pub(super) fn assign(&mut self, epoch: Option<OwnerEpoch>) {
         if std::mem::replace(&mut self.assigned, epoch) != epoch {
             self.lost();
@@ -117,7 +117,7 @@ impl Slot {
         }
     }
 
-    /// Why nothing can be decided now.
+    /// Returns the error for requests if the slot cannot serve them now.
     pub(super) fn check(&self) -> Result<(), TxnError> {
         match self.phase {
             Phase::Ready => Ok(()),
@@ -140,7 +140,7 @@ impl Slot {
         self.ids.active()
     }
 
-    /// How many ids there are, with those that are being made.
+    /// Number of IDs, including those whose creation is pending.
     pub(super) fn len(&self) -> usize {
         let made = self.pending.keys().filter(|id| self.entry(id).is_none());
         self.ids.len() + made.count()
@@ -150,7 +150,8 @@ impl Slot {
         self.pending.contains_key(id)
     }
 
-    /// Takes a change of an id that has none pending; `None` removes the id.
+    /// Stages a change for the next write; `None` removes the ID. The ID must have no pending
+    /// change.
     pub(super) fn put(
         &mut self,
         id: &Arc<str>,
@@ -161,10 +162,10 @@ impl Slot {
             Some(next) => self.field(id, next)?,
             None => Vec::new(),
         };
-        // What has begun can be ended: that adds little, and is never refused.
+        // The size limit never blocks ending a transaction, which adds few bytes.
         let begins =
             next.is_some_and(|next| matches!(next.state, TxnState::Empty | TxnState::Ongoing));
-        // Half of what can be read: changes that are pending at once are not counted together.
+        // Use half the readable size as the limit, because other pending changes are not counted.
         let bytes = u64::try_from(self.ids.bytes() + field.len()).unwrap_or(u64::MAX);
         let full = bytes > TxnSlotFile::LEN_MAX / 2;
         if begins && full && field.len() > self.ids.field_len(id) {
@@ -180,7 +181,8 @@ impl Slot {
         Ok(())
     }
 
-    /// Puts a change into force that can be derived again from what is durable.
+    /// Applies a change in memory without waiting for a write. It must be derivable from durable
+    /// state.
     pub(super) fn put_soft(&mut self, id: &str, next: TxnEntry) -> Result<(), TxnError> {
         if self.entry(id).is_none() {
             return Err(TxnError::InvalidProducerIdMapping);
@@ -199,7 +201,7 @@ impl Slot {
         })
     }
 
-    /// Whether a decision of an id may still have to be carried out here.
+    /// Whether this broker may still have to complete a prepared transaction of this ID.
     pub(super) fn is_unfinished(&self, id: &str) -> bool {
         match self.check() {
             Ok(()) => self
@@ -209,7 +211,8 @@ impl Slot {
         }
     }
 
-    /// Marks that somebody carries the decision of an id out; `false` if somebody does already.
+    /// Marks the ID's transaction as being completed. Returns `false` if it is already marked or
+    /// the ID is unknown.
     pub(super) fn begin_finish(&mut self, id: &str) -> bool {
         self.ids.finishing(id, true) == Some(false)
     }
@@ -223,7 +226,7 @@ impl Slot {
         self.tell();
     }
 
-    /// The decision of an id was tried to be carried out: why that failed, if it did.
+    /// Records why an attempt to complete the ID's transaction failed, or clears that on success.
     pub(super) fn tried(&mut self, id: &str, failed: Option<String>) {
         match failed.filter(|_| self.ids.entry(id).is_some()) {
             Some(why) => drop(self.stuck.insert(Arc::from(id), why.into())),
@@ -231,12 +234,12 @@ impl Slot {
         }
     }
 
-    /// Why the decision of an id was not carried out, when that was tried last.
+    /// Why the last attempt to complete the ID's transaction failed.
     pub(super) fn why_stuck(&self, id: &str) -> Option<&Arc<str>> {
         self.stuck.get(id)
     }
 
-    /// What there is to do, also what could wait for the next change.
+    /// Starts the next file operation, if any. This includes saving derivable changes.
     pub(super) fn work(&mut self) -> Option<Work> {
         match self.phase {
             Phase::Claim | Phase::Damaged => Some(Work::Claim(self.epoch)),
@@ -257,7 +260,7 @@ impl Slot {
         }
     }
 
-    /// Whether there is something to do that can't wait.
+    /// Whether the slot has work that cannot wait for the next write or flush.
     pub(super) fn wants_work(&self) -> bool {
         match self.phase {
             Phase::Claim | Phase::Reload | Phase::Rewrite => true,
@@ -267,19 +270,19 @@ impl Slot {
         }
     }
 
-    /// Has `waiter` told whether the slot is still owned: by the next write, or by a look.
+    /// Registers `waiter` for the next ownership check. A successful write counts as one.
     pub(super) fn ask_owner(&mut self, waiter: Waiter) {
         self.sure.push(waiter);
     }
 
-    /// The slot was owned when the work under way was done.
+    /// Reports to the waiters that the finished operation confirmed ownership.
     pub(super) fn owned(&mut self) {
         for waiter in std::mem::take(&mut self.asked) {
             answer(Some(waiter), Ok(()));
         }
     }
 
-    /// Nothing is known of the owner.
+    /// Fails the waiters of an ownership check that could not read the owner.
     pub(super) fn not_checked(&mut self) {
         self.refuse_asked(TxnError::CoordinatorNotAvailable);
     }
@@ -290,12 +293,12 @@ impl Slot {
         }
     }
 
-    /// Whether something is in force, or becomes so, that is not written yet.
+    /// Whether the slot has unsaved derivable changes or a write in flight.
     pub(super) fn is_unwritten(&self) -> bool {
         self.phase == Phase::Ready && (self.soft || self.ids.is_writing())
     }
 
-    /// Whether something is in force that is not written.
+    /// Whether the slot may have derivable changes that no write has picked up yet.
     pub(super) fn is_soft(&self) -> bool {
         self.soft && self.phase == Phase::Ready
     }
@@ -309,7 +312,7 @@ impl Slot {
         self.ids.write(changed)
     }
 
-    /// Takes what the file has. An id of another slot is damage.
+    /// Replaces the in-memory state with the file's. An ID of another slot means corruption.
     pub(super) fn loaded(
         &mut self,
         file: TxnSlotFile,
@@ -328,7 +331,7 @@ impl Slot {
         self.stuck.clear();
         self.damaged_looks = 0;
         self.soft = false;
-        // After a claim the file was synced; after a write of unknown outcome it is written again.
+        // A claim syncs the file. After a write with an unknown outcome it must be rewritten.
         self.phase = match self.phase {
             Phase::Reload => Phase::Rewrite,
             _ => Phase::Ready,
@@ -348,7 +351,7 @@ impl Slot {
         self.tell();
     }
 
-    /// The changes that were waiting to be written; `taken`: only those of the write under way.
+    /// Removes and returns the pending changes; if `taken`, only those of the in-flight write.
     fn take_pending(&mut self, taken: bool) -> BTreeMap<Arc<str>, Pending> {
         let all = std::mem::take(&mut self.pending).into_iter();
         let (out, left) = all.partition(|(_, pending)| pending.taken || !taken);
@@ -356,13 +359,13 @@ impl Slot {
         out
     }
 
-    /// The write certainly did not happen.
+    /// Handles a write that definitely failed, by dropping the pending changes it included.
     pub(super) fn not_written(&mut self) {
         self.soft = true;
         self.drop_pending(TxnError::CoordinatorNotAvailable, true);
     }
 
-    /// The write may have happened: nothing that is in memory counts any more.
+    /// Handles a write with an unknown outcome: memory may differ from the file, so reload it.
     pub(super) fn maybe_written(&mut self) {
         self.phase = Phase::Reload;
         self.drop_pending(TxnError::CoordinatorNotAvailable, false);

@@ -1,4 +1,4 @@
-//! What people ask: which ids there are, and what an administrator may do to one.
+//! Queries over the coordinator's transactional IDs, and the administrator's abort.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,39 +11,39 @@ use crate::machine::txn::{self, Session, TopicPartitions, TxnEntry, TxnError};
 use crate::service::fences::LastUse;
 use crate::slot_hash::fnv1a32;
 
-/// Why the ids of a slot can't be shown.
+/// Why a slot's IDs cannot be listed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SlotState {
-    /// It is being taken over or read again; this passes.
+    /// The slot is being claimed or reloaded. This is temporary.
     Loading,
-    /// Its file can't be what was written; somebody has to repair it.
+    /// The slot's file is corrupt and needs repair by an operator.
     Damaged,
-    /// Another broker has it.
+    /// Another broker owns the slot.
     Elsewhere,
 }
 
-/// A slot of which nothing is shown.
+/// A slot that is missing from a listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SlotGap {
-    /// Its number.
+    /// The slot number.
     pub slot: u32,
-    /// Why.
+    /// Why it is missing.
     pub state: SlotState,
 }
 
-/// What brokers say of the records of some producers.
+/// The markers still pending for a set of producers, as reported by one or more coordinators.
 #[derive(Debug, Clone, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
 pub struct Undecided {
-    /// The partitions on which a decision is still to be carried out.
+    /// For each producer, the partitions whose transaction is decided but may lack its marker.
     pub partitions: BTreeMap<ProducerId, TopicPartitions>,
-    /// The transactional ids that have the producers.
+    /// The transactional IDs of those producers.
     pub ids: Vec<Arc<str>>,
-    /// The slots that this was said of.
+    /// The slots that this report covers.
     pub slots: BTreeSet<u32>,
 }
 
 impl Undecided {
-    /// With what others say.
+    /// Merges in another coordinator's report.
     #[must_use]
     pub fn and(mut self, other: Self) -> Self {
         for (pid, partitions) in other.partitions {
@@ -56,15 +56,15 @@ impl Undecided {
 }
 
 impl Txns {
-    /// The number of the slot of an id.
+    /// The number of the slot that a transactional ID hashes to.
     pub fn slot_of(&self, id: &str) -> u32 {
         fnv1a32(id.as_bytes())
             .checked_rem(self.shared.count)
             .unwrap_or_default()
     }
 
-    /// Shows every id that this broker coordinates, and says of which slots it can't. An entry is
-    /// looked at under the lock of its slot: `look` must be short.
+    /// Calls `look` for every ID that this broker coordinates, and returns the skipped slots.
+    /// `look` runs under the slot lock, so it must be quick.
     pub fn visit(&self, look: &mut dyn FnMut(&Arc<str>, &TxnEntry)) -> Vec<SlotGap> {
         let numbers = 0..self.shared.count;
         numbers
@@ -72,7 +72,8 @@ impl Txns {
             .collect()
     }
 
-    /// Like [`Self::visit`], but only for ids whose transaction has begun and is not complete.
+    /// Like [`Self::visit`], but only for IDs with an open or prepared transaction, or with a
+    /// decision that other brokers have not confirmed.
     pub fn visit_active(&self, look: &mut dyn FnMut(&Arc<str>, &TxnEntry)) -> Vec<SlotGap> {
         let mut each = |slot: &Slot| slot.active().for_each(|(id, entry)| look(id, entry));
         let numbers = 0..self.shared.count;
@@ -112,25 +113,24 @@ impl Txns {
         }
     }
 
-    /// Why what is decided of an id could not be carried out, when that was tried last; `None`
-    /// where nothing is known to hold it up.
+    /// Why the last attempt to complete the ID's transaction failed; `None` if no failure is known.
     pub fn why_stuck(&self, id: &str) -> Option<Arc<str>> {
         self.slot(id).ok()?.lock().why_stuck(id).cloned()
     }
 
-    /// Whether this broker coordinates an id, as far as it knows.
+    /// Whether this broker coordinates the ID, going by memory without an ownership check.
     pub fn coordinates(&self, id: &str) -> bool {
         let slot = self.slot(id);
         slot.is_ok_and(|slot| slot.lock().check() != Err(TxnError::NotCoordinator))
     }
 
-    /// What `take` makes of the ids that this broker coordinates, in the order of slots; others
-    /// have their turn between two of them. Ids of a slot that another process has are not among
-    /// them, nor, if not `whole`, those of one that is damaged.
+    /// Collects the results of `take` for the IDs that this broker coordinates, in slot order,
+    /// yielding between slots. Skips slots of other brokers, and corrupt slots unless `whole` is
+    /// set.
     ///
     /// # Errors
-    /// [`TxnError::CoordinatorLoading`] while a slot is being read: a list would lack ids. If
-    /// `whole`, [`TxnError::CoordinatorNotAvailable`] where one is damaged.
+    /// [`TxnError::CoordinatorLoading`] while a slot is loading, as the list would be incomplete.
+    /// [`TxnError::CoordinatorNotAvailable`] if `whole` is set and a slot is corrupt.
     pub async fn list<R>(
         &self,
         whole: bool,
@@ -147,11 +147,12 @@ impl Txns {
         Ok(listed)
     }
 
-    /// What is undecided of these producers, as far as this broker coordinates it. Others have
-    /// their turn between two slots.
+    /// Finds the pending markers of the `wanted` producers in this broker's slots, yielding between
+    /// slots.
     ///
     /// # Errors
-    /// As [`Txns::list`] of a whole list: a slot that is damaged may have decided anything.
+    /// As [`Txns::list`] with `whole` set, since a corrupt slot may hold any decision. Also if a
+    /// slot's owner cannot be read.
     pub async fn undecided(&self, wanted: &BTreeSet<ProducerId>) -> Result<Undecided, TxnError> {
         let mut found = Undecided::default();
         for (&number, slot) in &self.shared.slots {
@@ -175,11 +176,11 @@ impl Txns {
         Ok(found)
     }
 
-    /// Of each of these producers, the partitions of its records on which a decision is still to
-    /// be carried out; `ids` are the transactional ids that have them.
+    /// For each `wanted` producer, the partitions whose markers are still pending. `ids` are the
+    /// transactional IDs of those producers.
     ///
     /// # Errors
-    /// Where a slot can't be answered for any more.
+    /// If the slot of one of `ids` is no longer available.
     pub fn undecided_of(
         &self,
         ids: &[Arc<str>],
@@ -199,21 +200,22 @@ impl Txns {
         Ok(found)
     }
 
-    /// How many slots the cluster has.
+    /// Number of transaction slots in the cluster.
     pub fn slot_count(&self) -> u32 {
         self.shared.count
     }
 
-    /// Aborts an open transaction as the reaper would, for an administrator. `expected` and
-    /// `txn_seq` are the session and the number of the transaction that was looked at.
+    /// Aborts an open transaction for an administrator, as a timeout would. If given, `expected`
+    /// and `txn_seq` must match the current producer session and transaction sequence number.
     ///
     /// # Errors
-    /// [`TxnError::InvalidProducerIdMapping`] and [`TxnError::ProducerFenced`] where the session is
-    /// another one, [`TxnError::ConcurrentTransactions`] where it is decided already,
-    /// [`TxnError::InvalidTxnState`] where nothing is open, or another transaction;
-    /// [`TxnError::CoordinatorNotAvailable`] where it is decided now and takes longer than
-    /// [`txn::END_WAIT_MS`] to carry out, where the slot can't be written, and, with nothing done,
-    /// while no session can be fenced.
+    /// - [`TxnError::InvalidProducerIdMapping`] or [`TxnError::ProducerFenced`] if the ID is
+    ///   unknown or the session differs.
+    /// - [`TxnError::ConcurrentTransactions`] if the transaction is already decided.
+    /// - [`TxnError::InvalidTxnState`] if no transaction is open, or a different one is.
+    /// - [`TxnError::CoordinatorNotAvailable`] if the abort is decided but not complete within
+    ///   [`txn::END_WAIT_MS`], if the slot cannot be written, or (with no change made) while fences
+    ///   cannot be published.
     pub async fn abort(
         &self,
         id: &str,
@@ -239,7 +241,7 @@ impl LastUse for Txns {
     }
 }
 
-/// Why an answer that lacks a slot is none.
+/// The error for a listing that lacks this slot, or `None` if the slot may be skipped.
 fn refused(gap: SlotGap, whole: bool) -> Option<TxnError> {
     match gap.state {
         SlotState::Loading => Some(TxnError::CoordinatorLoading),

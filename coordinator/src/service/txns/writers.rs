@@ -1,5 +1,5 @@
-//! The io tasks that take over, read and write slots. A slot is in their queue at most once, so its
-//! file has one writer at a time; different slots are written side by side.
+//! The I/O tasks that claim, read and write slot files. A slot is queued at most once, so its file
+//! has one writer at a time. Different slots are written concurrently.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,24 +14,24 @@ use super::files::{SlotFileError, SlotFiles};
 use super::slot::{Phase, Slot, Work};
 use crate::volume::format::TxnSlotFile;
 
-/// Slots that are read or written side by side.
+/// Number of I/O tasks, and so of slots that can be read or written concurrently.
 pub(super) const WRITERS: usize = 16;
-/// How long to wait before what failed is tried again.
+/// Backoff before a failed claim, read or write is retried.
 const AGAIN: Duration = Duration::from_millis(500);
 
-/// How often that wait is doubled for a slot that is found damaged again and again: to 8 s.
+/// How many times the backoff doubles for a slot that stays corrupt: up to 8 s.
 const DAMAGED_DOUBLINGS: u32 = 4;
 
-/// What happens to slot files.
+/// Counters of slot file writes.
 #[derive(Debug, Default)]
 pub struct TxnCounters {
-    /// Slots that were replaced: two syncs each, of the file and of the directory.
+    /// Successful writes. Each costs two syncs: the file and its directory.
     pub writes: AtomicU64,
-    /// Replaces that failed or whose outcome is not known.
+    /// Writes that failed or whose outcome is unknown.
     pub failed_writes: AtomicU64,
 }
 
-/// Slots that have work, in order. Bounded by the number of slots.
+/// FIFO queue of slots that have work. Bounded by the number of slots.
 #[derive(Debug)]
 pub(super) struct WriteQueue {
     slots: Mutex<VecDeque<Arc<Mutex<Slot>>>>,
@@ -46,13 +46,13 @@ impl WriteQueue {
         }
     }
 
-    /// Queues a slot that is marked as queued.
+    /// Queues a slot. The caller must have set its `queued` flag.
     pub(super) fn push(&self, slot: Arc<Mutex<Slot>>) {
         self.slots.lock().push_back(slot);
         self.ready.add_permits(1);
     }
 
-    /// Ends the writers, behind what they do now.
+    /// Stops the writers once they finish their current operation.
     pub(super) fn close(&self) {
         self.ready.close();
     }
@@ -64,28 +64,28 @@ impl WriteQueue {
     }
 }
 
-/// One io task.
+/// One I/O task.
 #[derive(Debug, Clone)]
 pub(super) struct Writer {
     pub(super) env: Env,
     pub(super) files: Arc<dyn SlotFiles>,
     pub(super) queue: Arc<WriteQueue>,
     pub(super) counters: Arc<TxnCounters>,
-    /// Told when a slot was read again and can be answered for.
+    /// Notified when a reloaded slot has been rewritten and serves requests again.
     pub(super) reread: Arc<Notify>,
-    /// How many slots the cluster has.
+    /// Number of transaction slots in the cluster.
     pub(super) slots: u32,
 }
 
 impl Writer {
-    /// Works until the queue is closed.
+    /// Serves slots until the queue is closed.
     pub(super) async fn run(self) {
         while let Some(slot) = self.queue.next().await {
             self.serve(slot).await;
         }
     }
 
-    /// Does one piece of a slot's work, and puts it back if there is more.
+    /// Performs one operation for a slot, and requeues the slot if it has more work.
     async fn serve(&self, slot: Arc<Mutex<Slot>>) {
         let (number, work) = {
             let mut state = slot.lock();
@@ -125,8 +125,7 @@ impl Writer {
         }
     }
 
-    /// Puts the slot back when some time has passed: one that stays damaged, twice as long as the
-    /// time before.
+    /// Requeues the slot after a backoff, which doubles while the slot stays corrupt.
     fn again_later(&self, slot: Arc<Mutex<Slot>>) {
         let queue = self.queue.clone();
         let looks = slot.lock().damaged_looks;
@@ -139,7 +138,7 @@ impl Writer {
         drop(self.env.runtime.spawn("txn-slot-again", Box::pin(task)));
     }
 
-    /// Whether there is nothing to try again.
+    /// Applies the result of a claim or read. Returns `false` if it must be retried.
     fn loaded(&self, slot: &Mutex<Slot>, loaded: Result<TxnSlotFile, SlotFileError>) -> bool {
         let mut state = slot.lock();
         if state.phase == Phase::Lost {
