@@ -1,4 +1,4 @@
-//! Reads of journal files that fail: said in the log, with the path.
+//! Classifies failed reads of journal files and logs them, with a rate limit per file.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,20 +14,20 @@ use crate::store::StoreError;
 use crate::volume::VolumeError;
 use crate::volume::owned::Claim;
 
-/// Files that are told apart.
+/// Maximum number of files whose rate limit is tracked.
 const FILES_MAX: usize = 1000;
 
-/// What is known of reads that fail.
+/// State for classifying and logging failed reads.
 #[derive(Debug)]
 pub(crate) struct Failing {
     clock: Arc<dyn Clock>,
-    /// The claims of the shards that were opened last.
+    /// The latest ownership claim on each shard that was opened.
     claims: Mutex<BTreeMap<ShardId, Arc<Claim>>>,
     told: Mutex<BTreeMap<FileId, Told>>,
 }
 
 impl Failing {
-    /// Nothing yet.
+    /// Creates the state with no claims or failures.
     pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
         Self {
             clock,
@@ -36,12 +36,12 @@ impl Failing {
         }
     }
 
-    /// A shard was opened under this claim.
+    /// Records the claim under which a shard was opened.
     pub(crate) fn claimed(&self, shard: ShardId, claim: Arc<Claim>) {
         self.claims.lock().insert(shard, claim);
     }
 
-    /// Whether nobody has taken the shard over since.
+    /// Whether the claim is confirmed to be still valid.
     async fn owns(&self, shard: ShardId) -> bool {
         let claim = self.claims.lock().get(&shard).cloned();
         match claim {
@@ -50,7 +50,7 @@ impl Failing {
         }
     }
 
-    /// Whether it is to be said now that a read of the file failed: once a minute.
+    /// Whether to log a failed read of `file` now. Each file is logged at most once a minute.
     fn is_due(&self, file: FileId) -> bool {
         let mut told = self.told.lock();
         if told.len() >= FILES_MAX {
@@ -60,8 +60,9 @@ impl Failing {
     }
 }
 
-/// What a failed read of a file means. It may go better the next time, unless the file is gone that
-/// has to be there: one that nothing needs is forgotten before it is removed.
+/// Converts a failed read to a store error, which is retriable unless a required file is missing.
+/// Unused files are unregistered before deletion, so a missing file that is still registered in a
+/// shard that this broker owns means corruption.
 pub(crate) async fn read_error(files: &Files, file: FileId, error: &VolumeError) -> StoreError {
     let unavailable = StoreError::Unavailable(error.to_string());
     files.drop_handle(file);

@@ -1,4 +1,4 @@
-//! Journal files: their names, their order, their headers.
+//! Names, ordering and headers of journal files.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -8,25 +8,25 @@ use crate::ids::{OwnerEpoch, ShardId};
 pub(crate) const FILE_HEADER_LEN: usize = 64;
 /// The newest format that this code reads.
 pub(crate) const FORMAT_VERSION: u32 = 2;
-/// The format of a file that was written in rounds, as they came.
+/// The format of a file written by appending group commits.
 const VERSION_WRITTEN: u32 = 1;
-/// The format of a file that was written anew, without what nobody needs any more.
+/// The format of a file that was rewritten without its obsolete data.
 const VERSION_REWRITTEN: u32 = 2;
 
-/// What a file written in rounds has in place of the length before it was written anew, where a
-/// round was not durable before the next was written.
+/// In format 1, this value in header bytes 52 to 59 means that group commits were not synced
+/// individually. Format 2 stores the length before the rewrite there.
 const UNSYNCED: u64 = 1;
 
 const MAGIC: &[u8; 8] = b"FENCEPJ1";
 
-/// One journal file: its place in the order of the shard's files.
+/// Identifies a journal file. A shard's files are ordered by owner epoch, then sequence number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct FileId {
     /// The shard.
     pub(crate) shard: ShardId,
-    /// The owner that wrote it.
+    /// The owner epoch of its writer.
     pub(crate) epoch: OwnerEpoch,
-    /// Number within the epoch.
+    /// Sequence number within the epoch.
     pub(crate) seq: u64,
 }
 
@@ -36,7 +36,7 @@ impl FileId {
         format!("{}-{}.log", self.epoch, self.seq)
     }
 
-    /// Reads a name; `None` for anything that is not exactly what [`FileId::name`] gives.
+    /// Parses a file name. Accepts only the exact form that [`FileId::name`] produces.
     pub(crate) fn from_name(shard: ShardId, name: &str) -> Option<Self> {
         let (epoch, seq) = name.strip_suffix(".log")?.split_once('-')?;
         let id = Self {
@@ -47,7 +47,7 @@ impl FileId {
         (id.name() == name).then_some(id)
     }
 
-    /// What every checksum of this file starts with.
+    /// The seed of this file's frame checksums.
     pub(crate) fn seed(self) -> Seed {
         let mut bytes = [0; 24];
         bytes[..4].copy_from_slice(&self.shard.0.to_be_bytes());
@@ -58,12 +58,12 @@ impl FileId {
     }
 }
 
-/// The start of every checksum of one file.
+/// The initial CRC value of a file's frame checksums, derived from the file's identity.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Seed(u32);
 
 impl Seed {
-    /// The checksum so far of the frame at `position`.
+    /// The initial CRC value for the frame at `position`.
     pub(crate) fn at(self, position: u64) -> u32 {
         crc32c::crc32c_append(self.0, &position.to_be_bytes())
     }
@@ -72,27 +72,27 @@ impl Seed {
 /// The header of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct FileHeader {
-    /// Which file.
+    /// The file's identity.
     pub(crate) id: FileId,
-    /// Log sequence number of position 0.
+    /// Log sequence number (LSN) of position 0. An LSN is a byte position in the whole journal.
     pub(crate) first_lsn: u64,
-    /// Data length of the file before it in the epoch.
+    /// Data length of the previous file in the same epoch.
     pub(crate) previous_len: u64,
-    /// Of a file that was written anew: its data length before, or that of all files that were
-    /// joined in it, by which its lsns are counted. It was whole when it got its name, and nobody
-    /// writes to it.
+    /// For a rewritten file, its original data length, or that of all files merged into it. This is
+    /// the range of LSNs that it covers. Such a file is complete before it is renamed into place,
+    /// and is never appended to.
     pub(crate) rewritten: Option<u64>,
-    /// Of a file written in rounds: nobody waited for one to be durable before the next was written
-    /// (`flush.policy=os`), so a power cut may have taken one and left a later one.
+    /// For an appended file, whether group commits were not synced individually
+    /// (`flush.policy=os`). A power loss may then have dropped one but kept a later one.
     pub(crate) unsynced: bool,
 }
 
-/// Why a file header was not accepted.
+/// Why a file header was rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum FileHeaderError {
     /// Written by a newer version.
     Newer(u32),
-    /// Short, torn or damaged.
+    /// Truncated, torn or corrupt.
     Bad,
 }
 
@@ -122,8 +122,8 @@ impl FileHeader {
         let bytes = bytes.get(..FILE_HEADER_LEN).ok_or(FileHeaderError::Bad)?;
         let (body, mut crc) = bytes.split_at(FILE_HEADER_LEN - 4);
         let mut rest = body.strip_prefix(MAGIC).ok_or(FileHeaderError::Bad)?;
-        // First, and in every version at its place: a damaged version is not a newer one, which
-        // would close the whole shard.
+        // Check the CRC first; it has the same position in every format. A corrupt version must not
+        // be mistaken for a newer one, which would take the whole shard offline.
         if crc.get_u32() != crc32c::crc32c(body) {
             return Err(FileHeaderError::Bad);
         }
@@ -157,7 +157,7 @@ impl FileHeader {
         })
     }
 
-    /// Lsn behind the file, whose data ends at `data_end`.
+    /// The first LSN after this file, whose data ends at `data_end`.
     pub(crate) fn end_lsn(&self, data_end: u64) -> u64 {
         self.first_lsn
             .saturating_add(self.rewritten.unwrap_or(data_end))

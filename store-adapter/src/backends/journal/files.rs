@@ -1,4 +1,7 @@
-//! The journal's closed files, as readers use them: open handles and indexes, both bounded.
+//! The registry of closed journal files, with bounded caches of open handles and file indexes.
+//!
+//! A rewrite replaces a file under the same name. The caches are therefore keyed by version, and
+//! readers use a pinned handle of the old version during the replacement.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,9 +20,9 @@ use super::scan::{Scanner, Step};
 use crate::ids::ShardId;
 use crate::volume::{Volume, VolumeError, VolumeFile, VolumePath};
 
-/// Handles that are kept open.
+/// Maximum number of cached handles.
 const OPEN_MAX: usize = 64;
-/// Extents of all indexes that are kept, 40 bytes each; one index is kept whatever its size.
+/// Maximum extents, 40 bytes each, in all cached indexes. One index is cached regardless of size.
 const EXTENTS_MAX: usize = 400_000;
 /// Largest footer that is read, bytes.
 const FOOTER_MAX: u64 = 128 << 20;
@@ -36,58 +39,58 @@ pub(crate) fn journal_dir(shard: ShardId) -> VolumePath {
     shard_dir(shard).join("journal")
 }
 
-/// Where a journal file is.
+/// The path of a journal file.
 pub(crate) fn path(id: FileId) -> VolumePath {
     journal_dir(id.shard).join(&id.name())
 }
 
-/// What is known of a closed file.
+/// Metadata of a closed file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Closed {
-    /// Where its data ends, or its footer if it has one. Nothing behind is read.
+    /// The end of its data, or of its footer if it has one. Bytes past it are never read.
     pub(crate) len: u64,
     /// Whether it ends with a footer.
     pub(crate) footer: bool,
 }
 
-/// Which content of a file is meant: how often it was written anew while it was known.
+/// A file and the number of times it was rewritten since it was registered.
 pub(crate) type Version = (FileId, u32);
 
-/// Whether another content is about to take a file's name.
+/// Whether a rewritten copy is about to replace a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Place {
-    /// It is not.
+    /// No replacement is in progress.
     Settled,
-    /// It is.
+    /// A replacement is in progress.
     Taken,
-    /// It is, and nobody needs the file any more.
+    /// A replacement is in progress, and the file must be deleted afterwards.
     Doomed,
 }
 
-/// A closed file.
+/// The registry entry of a closed file.
 #[derive(Debug)]
 struct Known {
     closed: Closed,
-    /// How often it was written anew.
+    /// Number of times it was rewritten.
     version: u32,
-    /// While it takes another content's place: a handle of the one that is known.
+    /// A handle of the registered version, pinned during a replacement.
     held: Option<Arc<Opened>>,
-    /// Whether another content may have the name already: then the handle stays until one has it
-    /// for certain.
+    /// Whether a replacement had an unknown outcome. The handle then stays pinned until a later
+    /// replacement succeeds.
     unsure: bool,
-    /// Whether its bytes were counted as given back before it is unlinked.
+    /// Whether its bytes were already counted as reclaimed.
     counted: bool,
     place: Place,
 }
 
 impl Known {
-    /// The name is free again; whether the file is to go.
+    /// Ends a replacement. Returns whether the file must now be deleted.
     fn settle(&mut self) -> bool {
         std::mem::replace(&mut self.place, Place::Settled) == Place::Doomed
     }
 }
 
-/// A bounded map that forgets what was used longest ago.
+/// An LRU cache. The caller enforces the size limit.
 #[derive(Debug)]
 struct Recent<T> {
     clock: u64,
@@ -114,7 +117,7 @@ impl<T: Clone> Recent<T> {
         self.held.insert(id, (self.clock, value));
     }
 
-    /// Forgets the one that was used longest ago, but not `keep`.
+    /// Evicts the least recently used entry other than `keep`. Returns false if there is none.
     fn forget_one(&mut self, keep: Version) -> bool {
         let oldest = self
             .held
@@ -125,7 +128,7 @@ impl<T: Clone> Recent<T> {
         oldest.is_some_and(|id| self.held.remove(&id).is_some())
     }
 
-    /// Forgets every content of a file.
+    /// Evicts every version of a file.
     fn remove(&mut self, id: FileId) {
         self.held.retain(|(held, _), _| *held != id);
     }
@@ -140,12 +143,12 @@ pub(crate) struct Files {
     closed: Mutex<BTreeMap<FileId, Known>>,
     open: Mutex<Recent<Arc<Opened>>>,
     indexes: Mutex<Recent<Arc<FileIndex>>>,
-    /// What to say of reads that fail; nothing where whoever asks says it.
+    /// State for logging failed reads. `None` if the caller reports them itself.
     pub(crate) failing: Option<Failing>,
 }
 
 impl Files {
-    /// No files yet.
+    /// Creates an empty registry.
     pub(crate) fn new(
         volume: Arc<dyn Volume>,
         index: Arc<dyn IndexStore>,
@@ -167,12 +170,12 @@ impl Files {
         &self.volume
     }
 
-    /// Notes that a file is damaged; whether that was not known.
+    /// Records that a file is corrupt. Returns whether it was newly recorded.
     pub(crate) fn damaged(&self, id: FileId) -> bool {
         self.counters.damaged(&path(id).to_string())
     }
 
-    /// What the store counts into.
+    /// The store's metrics.
     pub(crate) fn counters(&self) -> &JournalCounters {
         &self.counters
     }
@@ -182,7 +185,7 @@ impl Files {
         &self.index
     }
 
-    /// Makes a closed file known, with its index if that is at hand.
+    /// Registers a closed file, and caches its index if given.
     pub(crate) fn add(&self, id: FileId, closed: Closed, index: Option<FileIndex>) {
         let known = Known {
             closed,
@@ -198,41 +201,41 @@ impl Files {
         }
     }
 
-    /// Whether a file's name may have another content than the one that readers use: they hold
-    /// that one, so what is not found in it is not there.
+    /// Whether a replacement of the file had an unknown outcome. Readers then use the pinned
+    /// handle, so a batch that they cannot find is really missing and has not just moved.
     pub(crate) fn is_unsure(&self, id: FileId) -> bool {
         let closed = self.closed.lock();
         closed.get(&id).is_some_and(|known| known.unsure)
     }
 
-    /// Which content of a file readers use now; and whether another is taking its place.
+    /// The version of a file that readers use, and whether its handle is pinned for a replacement.
     pub(crate) fn version(&self, id: FileId) -> (u32, bool) {
         let closed = self.closed.lock();
         let known = closed.get(&id);
         known.map_or((0, false), |known| (known.version, known.held.is_some()))
     }
 
-    /// The closed files of a shard, with what is known of them, in order.
+    /// The closed files of a shard with their metadata, in journal order.
     pub(crate) fn closed(&self, shard: ShardId) -> Vec<(FileId, Closed)> {
         let closed = self.closed.lock();
         let of_shard = closed.iter().filter(|(id, _)| id.shard == shard);
         of_shard.map(|(id, known)| (*id, known.closed)).collect()
     }
 
-    /// What is known of a closed file.
+    /// The metadata of a closed file.
     pub(crate) fn closed_file(&self, id: FileId) -> Option<Closed> {
         self.closed.lock().get(&id).map(|known| known.closed)
     }
 
-    /// Bytes of a closed file; 0 when it is not known.
+    /// Length of a closed file in bytes, or 0 if it is not registered.
     pub(crate) fn closed_len(&self, id: FileId) -> u64 {
         let closed = self.closed.lock();
         closed.get(&id).map_or(0, |known| known.closed.len)
     }
 
-    /// Another content is about to take this file's name: until [`Files::swapped`],
-    /// [`Files::unsure`] or [`Files::kept`], readers use a handle of what is there, and whoever
-    /// wants to remove the file leaves that to the caller.
+    /// Pins a handle of the current version for readers, before a rewritten copy replaces the file.
+    /// Until [`Files::swapped`], [`Files::unsure`] or [`Files::kept`] ends the replacement, any
+    /// deletion of the file is deferred to the caller.
     pub(crate) async fn hold(&self, id: FileId) -> Result<(), VolumeError> {
         let opened = self.opened(id).await?;
         if let Some(known) = self.closed.lock().get_mut(&id) {
@@ -244,7 +247,7 @@ impl Files {
         Err(VolumeError::NotFound { path })
     }
 
-    /// The other content is in place; whether the file is to be removed now.
+    /// Ends a successful replacement. Returns whether the file must now be deleted.
     pub(crate) fn swapped(&self, id: FileId, closed: Closed, index: FileIndex) -> bool {
         let (version, doomed) = {
             let mut all = self.closed.lock();
@@ -263,8 +266,8 @@ impl Files {
         doomed
     }
 
-    /// The other content is in place or not: readers go on with a handle of the one that is known,
-    /// until a later one is in place. Whether the file is to be removed now.
+    /// Ends a replacement with an unknown outcome. Readers keep the pinned handle until a later
+    /// replacement succeeds. Returns whether the file must now be deleted.
     pub(crate) fn unsure(&self, id: FileId) -> bool {
         let mut closed = self.closed.lock();
         closed.get_mut(&id).is_some_and(|known| {
@@ -273,11 +276,12 @@ impl Files {
         })
     }
 
-    /// The other content is not in place, and will not be; whether the file is to be removed now.
+    /// Ends a replacement that was definitely not applied. Returns whether the file must now be
+    /// deleted.
     pub(crate) fn kept(&self, id: FileId) -> bool {
         let mut closed = self.closed.lock();
         closed.get_mut(&id).is_some_and(|known| {
-            // One of before may be.
+            // An earlier replacement may have been applied; if so, keep the handle pinned.
             if !known.unsure {
                 known.held = None;
             }
@@ -285,12 +289,12 @@ impl Files {
         })
     }
 
-    /// Whether something in the file was found damaged.
+    /// Whether corruption was found in the file.
     pub(crate) fn is_damaged(&self, id: FileId) -> bool {
         self.counters.is_damaged(&path(id).to_string())
     }
 
-    /// Keeps the handle of a file that is being written or was opened already.
+    /// Caches the handle of a file that is already open.
     pub(crate) fn add_handle(&self, id: FileId, file: Arc<dyn VolumeFile>) {
         self.keep_handle((id, self.version(id).0), Arc::new(Opened::new(file)));
     }
@@ -303,25 +307,26 @@ impl Files {
         }
     }
 
-    /// Makes the next read open the file again. On NFS a handle can stay stale for good.
+    /// Makes the next read reopen the file. On NFS, a handle can stay stale permanently.
     pub(crate) fn drop_handle(&self, id: FileId) {
         self.open.lock().remove(id);
     }
 
-    /// Whether `id` is a closed file that is there.
+    /// Whether `id` is a registered closed file.
     pub(crate) fn has(&self, id: FileId) -> bool {
         self.closed.lock().contains_key(&id)
     }
 
-    /// The bytes of a file count as given back: it is about to be unlinked.
+    /// Marks a file's bytes as already counted as reclaimed, so that its deletion adds none.
     pub(crate) fn count(&self, id: FileId) {
         if let Some(known) = self.closed.lock().get_mut(&id) {
             known.counted = true;
         }
     }
 
-    /// Forgets a file that is about to be unlinked; how many bytes that gives back. `None` while
-    /// another content takes its name, which would bring it back: who puts that there removes it.
+    /// Unregisters a file that is about to be deleted, and returns the bytes to count as reclaimed.
+    /// Returns `None` during a replacement, whose rename would recreate the file; the rewriter then
+    /// has it deleted.
     pub(crate) fn forget(&self, id: FileId) -> Option<u64> {
         let len = {
             let mut closed = self.closed.lock();
@@ -341,7 +346,7 @@ impl Files {
         Some(len)
     }
 
-    /// Forgets the files of a shard that was closed.
+    /// Unregisters the files of a closed shard.
     pub(crate) fn remove_shard(&self, shard: ShardId) {
         self.closed.lock().retain(|id, _| id.shard != shard);
         let other = |id: &Version| id.0.shard != shard;
@@ -354,7 +359,7 @@ impl Files {
         Ok(Arc::clone(&self.opened(id).await?.file))
     }
 
-    /// The same, with what was found right in the file lately.
+    /// A handle for reading, with its record of recently verified frames.
     pub(crate) async fn opened(&self, id: FileId) -> Result<Arc<Opened>, VolumeError> {
         let version = match self.open_already(id) {
             Ok(opened) => return Ok(opened),
@@ -365,7 +370,7 @@ impl Files {
         Ok(opened)
     }
 
-    /// The handle that is open already, or which content of the file one is to be opened of.
+    /// The pinned or cached handle, or else the version that must be opened.
     pub(crate) fn open_already(&self, id: FileId) -> Result<Arc<Opened>, Version> {
         let version = {
             let closed = self.closed.lock();
@@ -378,7 +383,8 @@ impl Files {
         self.open.lock().get(version).ok_or(version)
     }
 
-    /// Frames of the file that is being written are in it, and durable.
+    /// Marks newly committed frames of the current file as verified at `now`, so that they can be
+    /// sent without being read back (INV-S4).
     pub(crate) fn written(&self, id: FileId, frames: &[(Frame, u64)], now: Duration) {
         let version = (id, self.version(id).0);
         let opened = self.open.lock().get(version);
@@ -389,7 +395,7 @@ impl Files {
         }
     }
 
-    /// A write or a sync of the file that is being written failed.
+    /// Discards the current file's record of verified frames, after a failed write or sync.
     pub(crate) fn distrust(&self, id: FileId) {
         let version = (id, self.version(id).0);
         let opened = self.open.lock().get(version);
@@ -398,7 +404,7 @@ impl Files {
         }
     }
 
-    /// The index of a closed file: kept, from its footer, or by reading the whole file.
+    /// The index of a closed file: from the cache, its footer, the local index, or else a scan.
     pub(crate) async fn index(&self, id: FileId) -> Result<Arc<FileIndex>, VolumeError> {
         if let Some(index) = self.index_already(id) {
             return Ok(index);
@@ -426,7 +432,7 @@ impl Files {
         Ok(index)
     }
 
-    /// The index of a closed file, if it is kept.
+    /// The index of a closed file, if it is cached.
     pub(crate) fn index_already(&self, id: FileId) -> Option<Arc<FileIndex>> {
         let version = (id, self.version(id).0);
         self.indexes.lock().get(version)
@@ -446,17 +452,16 @@ impl Files {
     }
 }
 
-/// A footer that was read.
+/// A decoded footer.
 #[derive(Debug)]
 pub(crate) struct Footer {
-    /// Where it starts: where the file's data ends.
+    /// The footer's position, which is also the end of the file's data.
     pub(crate) position: u64,
     /// The index.
     pub(crate) index: FileIndex,
 }
 
-/// The footer of a file whose footer, if it has one, ends at `len`. `None` if there is none, or
-/// it is not right.
+/// Reads the footer that ends at `len`. Returns `None` if it is absent or invalid.
 pub(crate) async fn read_footer(
     file: &dyn VolumeFile,
     id: FileId,
@@ -483,7 +488,7 @@ pub(crate) async fn read_footer(
     }
 }
 
-/// The index of a file without a footer, whose data ends at `len`.
+/// Builds the index of a file by scanning its data up to `len`.
 async fn scan_index(file: &dyn VolumeFile, id: FileId, len: u64) -> Result<FileIndex, VolumeError> {
     let mut scanner = Scanner::new(file, id.seed(), len, true);
     let mut index = FileIndex::default();

@@ -1,25 +1,25 @@
-//! The byte layout of the journal. Files are in `file.rs`, payloads in `payload.rs`, frames here.
+//! The journal's byte layout, and the frame codec. See also `file.rs` and `payload.rs`.
 //!
-//! All numbers are big endian. A file is a header of 64 bytes, then *rounds*, then, when the
-//! file was closed in order, a footer. A round is a run of frames closed by a commit frame; it
-//! counts as a whole or not at all.
+//! All numbers are big-endian. A file has a 64-byte header, a series of group commits (*rounds*),
+//! and a footer if it was closed cleanly. A group commit is a run of frames that ends in a commit
+//! frame, and is atomic. An LSN (log sequence number) is a byte position in the whole journal.
 //!
 //! File header:
 //!
 //! | at | bytes | field |
 //! |---|---|---|
 //! | 0 | 8 | magic `FENCEPJ1` |
-//! | 8 | 4 | format version: 1, or 2 if the file was written anew; newer ones are refused |
+//! | 8 | 4 | format version: 1, or 2 if the file was rewritten; newer ones are rejected |
 //! | 12 | 4 | shard |
 //! | 16 | 4 | owner epoch, assignment part |
 //! | 20 | 8 | owner epoch, instance part |
 //! | 28 | 8 | sequence number of the file within the owner epoch |
-//! | 36 | 8 | lsn of position 0: data bytes of all files before this one |
+//! | 36 | 8 | LSN of position 0: data bytes of all files before this one |
 //! | 44 | 8 | data length of the file before this one in the same epoch; 0 for the first |
-//! | 52 | 8 | data length before the file was written anew; 0 if it was not |
+//! | 52 | 8 | format 1: 1 with `flush.policy=os`, else 0; format 2: original data length |
 //! | 60 | 4 | CRC-32C of bytes 0 to 59 |
 //!
-//! Frame header, 64 bytes, payload behind it:
+//! Frame header, 64 bytes, followed by the payload:
 //!
 //! | at | bytes | field |
 //! |---|---|---|
@@ -30,21 +30,24 @@
 //! | 12 | 4 | leader epoch (append, fence, trim) |
 //! | 16 | 16 | topic id |
 //! | 32 | 4 | partition |
-//! | 36 | 8 | append: base offset; fence: end offset; trim: new start; commit: position where the round starts; checkpoint: index of the part |
-//! | 44 | 4 | append: last offset minus base offset; commit: frames before it in the round; checkpoint: parts that follow |
+//! | 36 | 8 | append: base offset; fence: end offset; trim: new start offset; commit: start of the group commit; checkpoint: index of the part |
+//! | 44 | 4 | append: last offset minus base offset; commit: earlier frames in the group commit; checkpoint: parts that follow |
 //! | 48 | 8 | append: largest timestamp, ms |
 //! | 56 | 8 | append: time of the append, ms since the Unix epoch |
 //!
-//! Payloads: append, the record batch as stamped; create, the topic's name in UTF-8; commit, the
-//! CRC-32C of the checksums of the round's frames (4 bytes), then per log of the round topic id,
-//! partition and end offset (28 bytes); checkpoint, the catalogue (`payload.rs`); footer,
-//! the index of the file (`extents.rs`).
+//! Payloads:
 //!
-//! The checksum is a CRC-32C that starts with the identity of the file (shard, owner epoch,
-//! sequence) and the position of the frame, so that a frame is valid nowhere else. It goes on
-//! over the header from byte 4 and over the payload; of a batch only the first 21 bytes, because
-//! byte 17 to 20 of them are the batch's own CRC-32C, which covers the rest. Each byte is so
-//! covered once, and nothing is summed twice on the way in.
+//! - Append: the record batch, with its offset and leader epoch assigned.
+//! - Create: the topic name in UTF-8.
+//! - Commit: the CRC-32C of the group commit's frame checksums (4 bytes), then the topic ID,
+//!   partition and end offset of each of its logs (28 bytes).
+//! - Checkpoint: the catalog of logs (`payload.rs`).
+//! - Footer: the file's index (`extents.rs`).
+//!
+//! The checksum is a CRC-32C seeded with the file's identity (shard, owner epoch, sequence number)
+//! and the frame's position, so a frame is valid only where it was written. It covers the header
+//! from byte 4 and the payload. Of a record batch it covers only the first 21 bytes: bytes 17 to 20
+//! are the batch's own CRC-32C, which covers the rest. An append thus checksums no byte twice.
 
 use bytes::{Buf, BufMut, BytesMut};
 use uuid::Uuid;
@@ -54,29 +57,29 @@ use crate::ids::{LeaderEpoch, LogId};
 
 /// Bytes of a frame header.
 pub(crate) const FRAME_HEADER_LEN: usize = 64;
-/// The same, as lengths are stored.
+/// [`FRAME_HEADER_LEN`] in the type of the stored length field.
 pub(crate) const FRAME_HEADER_BYTES: u32 = 64;
 /// Bytes of a batch that the checksum of its frame covers.
 pub(crate) const BATCH_PREFIX_LEN: usize = 21;
 /// Largest payload of a frame that is neither a batch nor a footer, bytes.
 pub(crate) const CONTROL_PAYLOAD_MAX: usize = 4 << 20;
 
-/// What a frame says.
+/// The type of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
-    /// A batch.
+    /// A record batch.
     Append,
-    /// A log begins.
+    /// A log was created.
     Create,
-    /// A log is gone.
+    /// A log was deleted.
     Delete,
-    /// A leader epoch was acquired.
+    /// A leader epoch acquired a log.
     Fence,
-    /// The start of a log moved.
+    /// A log start offset advanced.
     Trim,
-    /// A part of the catalogue.
+    /// A part of the catalog of logs.
     Checkpoint,
-    /// A round ends.
+    /// The end of a group commit.
     Commit,
     /// The index of the file.
     Footer,
@@ -111,18 +114,18 @@ impl Kind {
     }
 }
 
-/// The fixed part of a frame. The meaning of a field depends on the kind (module text).
+/// A frame header. The meaning of a field depends on the kind; see the module documentation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Frame {
-    /// What it says.
+    /// The frame type.
     pub(crate) kind: Kind,
-    /// Bytes behind the header.
+    /// Payload length in bytes.
     pub(crate) payload_len: u32,
     /// Leader epoch.
     pub(crate) epoch: LeaderEpoch,
     /// The log.
     pub(crate) log: LogId,
-    /// Base offset, end, start or position.
+    /// Base offset, end offset, start offset, file position or part index.
     pub(crate) base: i64,
     /// Last offset minus base offset, or a count.
     pub(crate) last_delta: u32,
@@ -132,14 +135,14 @@ pub(crate) struct Frame {
     pub(crate) append_ms: i64,
 }
 
-/// The log id of frames that are about no log.
+/// The log ID in frames that belong to no log.
 pub(crate) const NO_LOG: LogId = LogId {
     topic: Uuid::nil(),
     partition: 0,
 };
 
 impl Frame {
-    /// A frame of `kind` about `log` with everything else zero.
+    /// A frame of `kind` for `log`, with all other fields zero.
     pub(crate) fn new(kind: Kind, log: LogId) -> Self {
         Self {
             kind,
@@ -199,8 +202,8 @@ impl Frame {
         crc
     }
 
-    /// Reads a header without checking its checksum. `None` when it cannot be one: too short, an
-    /// unknown kind, a length that no frame of that kind has.
+    /// Decodes a header and returns it with its stored checksum, unverified. Returns `None` if the
+    /// header is truncated or malformed, or its length is invalid for its kind.
     pub(crate) fn decode(bytes: &[u8]) -> Option<(Self, u32)> {
         let mut rest = bytes.get(..FRAME_HEADER_LEN)?;
         let crc = rest.get_u32();
@@ -229,19 +232,19 @@ impl Frame {
     }
 }
 
-/// The checksum of a frame: `header` from byte 4 on, `covered` of the payload.
+/// Computes a frame's checksum over `header` (from byte 4) and the `covered` part of its payload.
 pub(crate) fn checksum(seed: Seed, position: u64, header: &[u8], covered: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c_append(seed.at(position), header), covered)
 }
 
-/// What a whole frame in memory is worth.
+/// The result of verifying a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Check {
-    /// All of it is right.
+    /// The frame is valid, with this checksum.
     Good(Frame, u32),
-    /// The header is right, the batch behind it is not.
+    /// The frame's checksum matches, but its batch is truncated or fails its own CRC.
     BadBatch(Frame),
-    /// Not a frame at this position.
+    /// There is no valid frame at this position.
     Bad,
 }
 
@@ -267,7 +270,7 @@ pub(crate) fn check(seed: Seed, position: u64, bytes: &[u8]) -> Check {
     Check::Good(frame, crc)
 }
 
-/// Whether `batch` has the CRC that it carries.
+/// Whether the CRC stored in `batch` matches its contents.
 fn batch_is_whole(batch: &[u8]) -> bool {
     let Some((prefix, rest)) = batch.split_at_checked(BATCH_PREFIX_LEN) else {
         return false;
@@ -324,7 +327,7 @@ mod tests {
         (frame, out.to_vec())
     }
 
-    /// The bytes of docs/journal-format.md. A change of them is a new format version.
+    /// Pins the example bytes in docs/journal-format.md. Changing them needs a new format version.
     #[test]
     fn golden_frame_and_file_header() {
         let (_, bytes) = append_frame();

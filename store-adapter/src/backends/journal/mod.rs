@@ -1,10 +1,11 @@
-//! The `sled:` store: batches in a journal on the volume, one fdatasync stream per shard; a local
-//! index that can be rebuilt from the journal at any time.
+//! The `sled:` store: record batches in a journal on the volume, and a local index that can be
+//! rebuilt from the journal at any time.
 //!
-//! A shard is a directory of journal files, claimed by one owner at a time, with one writer task.
-//! The writer commits in *rounds*: it takes what was queued while the last round was synced,
-//! writes it as one run of frames, syncs once, checks that the shard is still its own, and only
-//! then publishes and answers. The byte layout is in docs/journal-format.md.
+//! A shard is a directory of journal files, with one owner at a time and one writer task. The
+//! writer performs group commits, called *rounds* in the code. It takes the commands queued during
+//! the previous fdatasync, writes their frames, syncs once, and checks that it still owns the
+//! shard. Only then does it publish and acknowledge them. A *log* is one partition's data in a
+//! shard. The byte layout is in docs/journal-format.md.
 //!
 //! | job | files |
 //! |---|---|
@@ -85,90 +86,90 @@ use crate::volume::{Reserve, SpaceWatch, VolumeError};
 /// When a commit is acknowledged (`flush.policy`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum FlushPolicy {
-    /// After an fdatasync: it survives power loss.
+    /// After fdatasync, so the commit survives power loss.
     #[default]
     Fsync,
-    /// After the write: it survives the end of the process.
+    /// After the write, so the commit survives a process crash but not power loss.
     Os,
 }
 
-/// What a store has done since the process began, for metrics. Only grows.
+/// The store's metrics since the process started. The counters only increase.
 #[derive(Debug, Default)]
 pub struct JournalCounters {
-    /// Syncs of journal files by commit rounds.
+    /// Number of fdatasync calls made by group commits.
     pub syncs: AtomicU64,
-    /// Commit rounds that were written.
+    /// Group commits written.
     pub rounds: AtomicU64,
-    /// Bytes that they wrote, frames included.
+    /// Bytes written by group commits, including frame headers.
     pub bytes: AtomicU64,
-    /// Bytes of journal files that were read for readers, with what lay between their batches.
+    /// Bytes read from journal files for readers, including the gaps between their batches.
     pub read_bytes: AtomicU64,
-    /// Reads of journal files that failed.
+    /// Failed reads of journal files.
     pub failed_reads: AtomicU64,
-    /// Closed journal files that were written anew without what nobody needs any more.
+    /// Closed journal files that were rewritten without their obsolete data.
     pub rewrites: AtomicU64,
-    /// Bytes that this wrote.
+    /// Bytes written by those rewrites.
     pub rewritten_bytes: AtomicU64,
-    /// Closed journal files whose batches went into an earlier one.
+    /// Closed journal files that were merged into an earlier file.
     pub joined_files: AtomicU64,
-    /// Bytes of the volume that rewriting and unlinking of journal files gave back.
+    /// Bytes reclaimed by rewriting and deleting journal files.
     pub freed_bytes: AtomicU64,
-    /// Journal files in which something was found damaged.
+    /// Paths of the journal files in which corruption was found.
     damaged: Mutex<BTreeSet<String>>,
 }
 
-/// Damaged files whose names are kept.
+/// Maximum number of corrupt files that are tracked.
 const DAMAGED_MAX: usize = 1000;
 
 impl JournalCounters {
-    /// Journal files that were found damaged, by path; the first thousand.
+    /// Paths of the journal files in which corruption was found, up to 1,000.
     pub fn damaged_files(&self) -> Vec<String> {
         self.damaged.lock().iter().cloned().collect()
     }
 
-    /// Whether a file is known to be damaged.
+    /// Whether a file is known to be corrupt.
     fn is_damaged(&self, path: &str) -> bool {
         self.damaged.lock().contains(path)
     }
 
-    /// Forgets a file that was unlinked: nobody needed it any more.
+    /// Stops reporting a deleted file as corrupt.
     fn unlinked(&self, path: &str) {
         self.damaged.lock().remove(path);
     }
 
-    /// Notes a damaged file; whether it was not known to be.
+    /// Records a corrupt file. Returns false if it was already recorded or the list is full.
     fn damaged(&self, path: &str) -> bool {
         let mut damaged = self.damaged.lock();
         damaged.len() < DAMAGED_MAX && damaged.insert(path.to_owned())
     }
 }
 
-/// How a journal store works.
+/// Configuration of a journal store.
 #[derive(Debug, Clone)]
 pub struct JournalConfig {
-    /// Who opens shards.
+    /// The broker that claims the shards.
     pub broker: BrokerId,
     /// When a commit is acknowledged.
     pub flush: FlushPolicy,
-    /// Bytes after which a journal file is closed and the next one begun
-    /// (`journal.segment.bytes`). Default 128 MiB.
+    /// Size in bytes at which the writer rolls to a new journal file (`journal.segment.bytes`).
+    /// Default 128 MiB.
     pub segment_bytes: u64,
-    /// How many files in a row become one, once together they need no more than a full one has; at
-    /// least 2. Default 8.
+    /// Number of consecutive files that are merged once their live data fits in one file. At least
+    /// 2. Default 8.
     pub join_files: usize,
     /// Largest batch in bytes. Default 64 MiB.
     pub max_append: usize,
-    /// Bytes that may wait for a shard's writer before it refuses more. Default 64 MiB.
+    /// Queued bytes at which a shard rejects further commands. Default 64 MiB.
     pub queue_bytes: usize,
-    /// Bytes after which a round takes no further group. Default 8 MiB.
+    /// Bytes at which a group commit stops taking commands from the queue. Default 8 MiB.
     pub round_bytes: usize,
-    /// Most groups of a round. Default 1024.
+    /// Maximum number of commands in a group commit. Default 1024.
     pub round_groups: usize,
-    /// What it has done.
+    /// The store's metrics.
     pub counters: Arc<JournalCounters>,
-    /// Is told when there is no space for a commit.
+    /// Notified when a commit is rejected for lack of disk space.
     pub space: Option<SpaceWatch>,
-    /// Room that appends leave on the volume. Default none.
+    /// Free space that appends must leave on the volume. Default none.
     pub reserve: Reserve,
 }
 
@@ -191,7 +192,7 @@ impl Default for JournalConfig {
 }
 
 impl FlushPolicy {
-    /// What a commit survives under this policy.
+    /// The durability that this policy gives a commit.
     pub fn durability(self) -> Durability {
         match self {
             Self::Fsync => Durability::Fsync,
@@ -200,7 +201,7 @@ impl FlushPolicy {
     }
 }
 
-/// What a failed step of reading or opening means to the caller: nothing happened.
+/// Converts a volume error to a store error that tells the caller nothing was applied.
 pub(crate) fn volume_error(error: &VolumeError) -> StoreError {
     match error {
         VolumeError::NoSpace { path } => StoreError::Full { path: path.clone() },
@@ -209,7 +210,7 @@ pub(crate) fn volume_error(error: &VolumeError) -> StoreError {
     }
 }
 
-/// What a failed step on an owned file means to the caller.
+/// Converts an error on an owned file to a store error.
 pub(crate) fn owned_error(error: &OwnedError) -> StoreError {
     match error {
         OwnedError::Stale => StoreError::Fenced,

@@ -8,9 +8,9 @@ use crate::ids::{LeaderEpoch, LogId};
 /// The payload of a commit frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Round {
-    /// CRC-32C of the checksums of the round's frames.
+    /// CRC-32C of the checksums of the group commit's frames.
     pub(crate) crc: u32,
-    /// The logs of the round with their end offset, in order of their ids.
+    /// Each log in the group commit with its end offset, sorted by log ID.
     pub(crate) ends: Vec<(LogId, i64)>,
 }
 
@@ -40,24 +40,25 @@ impl Round {
     }
 }
 
-/// A log in the catalogue of a checkpoint: topic id, partition, lsn of its creation, start, end,
-/// leader epoch held and of the last batch (-1 for none, 8 bytes each), 1 if it is damaged
-/// (1 byte), length of the name (2 bytes), name.
+/// One log in a checkpoint's catalog. Encoded as topic ID, partition, LSN of its creation, start
+/// offset, end offset, current leader epoch and that of the last batch (8 bytes each, -1 for none),
+/// corruption flag (1 byte), name length (2 bytes) and name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct CatalogueEntry {
     /// The log.
     pub(crate) log: LogId,
-    /// Lsn of the frame that created it; what lies before belongs to an older log of that id.
+    /// Log sequence number (LSN) of its create frame. Earlier frames belong to a deleted log with
+    /// the same ID.
     pub(crate) birth: u64,
-    /// First offset.
+    /// Log start offset.
     pub(crate) start: i64,
-    /// End offset.
+    /// Log end offset.
     pub(crate) end: i64,
-    /// The epoch that holds it.
+    /// The leader epoch that last acquired the log.
     pub(crate) epoch: Option<LeaderEpoch>,
-    /// The epoch of its last batch.
+    /// The leader epoch of its last batch.
     pub(crate) last_epoch: Option<LeaderEpoch>,
-    /// Whether it was found damaged.
+    /// Whether the log was found corrupt.
     pub(crate) damaged: bool,
     /// The topic's name.
     pub(crate) name: String,
@@ -79,7 +80,7 @@ impl CatalogueEntry {
         out.put_slice(&name[..usize::from(len)]);
     }
 
-    /// Reads one entry and moves `bytes` behind it.
+    /// Reads one entry and advances `bytes` past it.
     pub(crate) fn decode(bytes: &mut &[u8]) -> Option<Self> {
         let log = get_log(bytes)?;
         let birth = bytes.try_get_u64().ok()?;
@@ -104,7 +105,7 @@ impl CatalogueEntry {
     }
 }
 
-/// An epoch, -1 for none; `Err` for what is neither.
+/// Reads a leader epoch, where -1 means none. Fails if the value is truncated or out of range.
 fn get_epoch(bytes: &mut &[u8]) -> Result<Option<LeaderEpoch>, ()> {
     match bytes.try_get_i64().map_err(drop)? {
         -1 => Ok(None),

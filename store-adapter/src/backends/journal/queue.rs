@@ -1,8 +1,8 @@
-//! What waits for a shard's writer.
+//! The bounded command queue of a shard's writer.
 //!
-//! A command is taken while less than `max_bytes` wait, and refused as unavailable otherwise: the
-//! queue holds at most `max_bytes` and one command. Closing it refuses what waits and all that
-//! comes.
+//! A command is accepted while fewer than `max_bytes` are queued, and otherwise rejected with
+//! [`StoreError::Unavailable`], so the queue can exceed the limit by one command. Close and join
+//! commands are exempt. Closing the queue rejects all queued and future commands.
 
 use std::collections::VecDeque;
 
@@ -15,33 +15,33 @@ use super::join::Joined;
 use crate::ids::{LeaderEpoch, LogId};
 use crate::store::{LogState, Op, StoreError};
 
-/// Bytes that a command counts besides its batches.
+/// Bytes of overhead charged for each command and each of its operations.
 const COMMAND_BYTES: usize = 128;
 
-/// Where an outcome goes.
+/// The channel that returns a command's result.
 pub(crate) type Reply<T> = oneshot::Sender<Result<T, StoreError>>;
 
-/// Something for the writer to do.
+/// A request to the writer.
 #[derive(Debug)]
 pub(crate) enum Command {
-    /// A group.
+    /// Apply a group of appends and trims atomically.
     Group(Vec<Op>, Reply<()>),
     /// Create a log.
     Create(LogId, String, Reply<()>),
     /// Delete the logs of a topic.
     Delete(Uuid, Reply<()>),
-    /// Acquire a log.
+    /// Acquire a log for a leader epoch, fencing older epochs.
     Acquire(LogId, LeaderEpoch, Reply<LogState>),
-    /// Replace batches by others.
+    /// Replace stored batches.
     #[cfg(feature = "sled")]
     Replace(Box<crate::backends::kv::Replace>, Reply<()>),
-    /// Close the file that is being written and begin the next one.
+    /// Close the current file and start the next one.
     Roll(Reply<()>),
-    /// Count one more use of a closed file.
+    /// Take a reference on a closed file, so that it is not deleted during a merge.
     Keep(FileId, Reply<()>),
-    /// Take that use away, and go by what became of the file.
+    /// Release that reference and apply the merge's result.
     Join(Joined, Reply<()>),
-    /// Finish what is queued and close the shard.
+    /// Finish the earlier commands and close the shard.
     Close(Reply<()>),
 }
 
@@ -70,7 +70,7 @@ impl Command {
         appends.sum()
     }
 
-    /// Whether nothing else is taken with it.
+    /// Whether the command runs on its own, outside a group commit.
     pub(crate) fn comes_alone(&self) -> bool {
         match self {
             #[cfg(feature = "sled")]
@@ -80,13 +80,13 @@ impl Command {
         }
     }
 
-    /// Whether it is taken however much waits: there is one at most, and nothing could go on
-    /// without it.
+    /// Whether the command is accepted even if the queue is full. At most one of each is pending,
+    /// and the shard cannot make progress without it.
     fn is_never_too_much(&self) -> bool {
         matches!(self, Self::Close(_) | Self::Join(..))
     }
 
-    /// Answers that it did not happen.
+    /// Rejects the command with `error`.
     pub(crate) fn refuse(self, error: StoreError) {
         match self {
             Self::Group(_, reply)
@@ -103,19 +103,19 @@ impl Command {
     }
 }
 
-/// Sends an outcome. The asker may have gone: nothing hangs on its hearing it.
+/// Sends a result. It is harmless if the caller is no longer waiting.
 pub(crate) fn answer<T>(reply: Reply<T>, outcome: Result<T, StoreError>) {
     if reply.send(outcome).is_err() {
         tracing::trace!("result dropped; the caller is gone");
     }
 }
 
-/// A command and its number in the order of the queue.
+/// A command and its sequence number.
 #[derive(Debug)]
 pub(crate) struct Queued {
-    /// Its number, from 1.
+    /// The sequence number, starting at 1.
     pub(crate) number: u64,
-    /// What to do.
+    /// The command.
     pub(crate) command: Command,
     bytes: usize,
 }
@@ -151,7 +151,7 @@ impl Queue {
         }
     }
 
-    /// Queues `command`, or refuses it at once.
+    /// Queues `command`, or rejects it immediately if the queue is full or closed.
     pub(crate) fn push(&self, command: Command) {
         let bytes = command.bytes();
         let refused = {
@@ -182,9 +182,9 @@ impl Queue {
         }
     }
 
-    /// Waits until something is queued, and takes commands in order: at most `max_count`, and no
-    /// more once they hold `max_bytes`. What is no part of a round comes alone.
-    /// Empty once the queue is closed.
+    /// Waits for commands and dequeues them in order, stopping at `max_count` or once they total
+    /// `max_bytes`. A command that runs outside a group commit is returned alone. Returns an empty
+    /// list once the queue is closed.
     pub(crate) async fn take(&self, max_count: usize, max_bytes: usize) -> Vec<Queued> {
         loop {
             {
@@ -202,12 +202,12 @@ impl Queue {
         self.inner.lock().last_number
     }
 
-    /// Why nothing is taken any more.
+    /// The error with which the queue was closed, if it is closed.
     pub(crate) fn closed(&self) -> Option<StoreError> {
         self.inner.lock().closed.clone()
     }
 
-    /// Takes nothing any more; refuses with `error` what waits and what comes.
+    /// Closes the queue, rejecting queued and future commands with `error`.
     pub(crate) fn close(&self, error: &StoreError) {
         let waiting = {
             let mut inner = self.inner.lock();

@@ -1,4 +1,4 @@
-//! How the writer goes from file to file, and ends.
+//! Rolls the writer to a new journal file, and closes the last file at shutdown.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,7 +19,9 @@ use crate::volume::VolumeError;
 use crate::volume::owned::OwnedError;
 
 impl Writer {
-    /// Begins the next file and closes the current one. On failure the current one stays.
+    /// Starts the next file and closes the current one. On failure, the current file is unchanged.
+    /// After a failed group commit, the new header seals the old file at its last durable commit
+    /// (INV-S3).
     pub(super) async fn roll(&mut self) -> Result<(), VolumeError> {
         let old = self.current.id;
         let volume = Arc::clone(self.parts.files.volume());
@@ -35,12 +37,12 @@ impl Writer {
             unsynced: self.parts.config.flush == FlushPolicy::Os,
         };
         if header.unsynced {
-            // The new file says how long this one is, and what logs have in it: all of that must
-            // outlive a power cut that leaves the new file.
+            // The new file records this file's length and the logs' offsets. If the new file
+            // survives a power loss, the data that it describes must survive too.
             self.current.file.sync_data().await?;
         }
         let file = match volume.create_new(&path(id)).await {
-            // Left by an attempt whose outcome was lost: it has no header.
+            // Left by an earlier attempt with an unknown outcome. It has no header.
             Err(VolumeError::AlreadyExists { .. }) => {
                 self.abandon(id).await?;
                 volume.create_new(&path(id)).await?
@@ -80,7 +82,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Begins the next file, so that the batches of this one are in a closed one.
+    /// Rolls unless the current file is empty, so that all batches so far are in closed files.
     pub(super) async fn roll_if_used(&mut self, reply: Reply<()>) {
         let outcome = match self.current.written() {
             0 => Ok(()),
@@ -89,8 +91,8 @@ impl Writer {
         answer(reply, outcome.map_err(|error| super::volume_error(&error)));
     }
 
-    /// Makes a new file known. Where it may or may not be known, it can be neither used nor
-    /// taken back: the shard ends, and the next opening finds out.
+    /// Records the new file in `newest.json`. If the outcome is unknown, the file can be neither
+    /// used nor deleted, so the shard closes and the next recovery resolves it.
     async fn witness(&self, id: FileId) -> Result<(), VolumeError> {
         let error = match newest::witness(&self.claim, id).await {
             Ok(()) => return Ok(()),
@@ -116,9 +118,9 @@ impl Writer {
         })
     }
 
-    /// Takes back a file that could not be begun. While it may be found, the file before it must
-    /// not grow: its header says where that one ends. Nor may its name be used again while the
-    /// removal may still run. So a failure also takes the shard offline.
+    /// Deletes a file that could not be started, and takes the shard offline if that fails. While
+    /// the file may exist, the previous file must not grow, because this header records its length.
+    /// The name must also not be reused while the deletion may still take effect.
     async fn abandon(&self, id: FileId) -> Result<(), VolumeError> {
         let volume = self.parts.files.volume();
         let removed = async {
@@ -132,7 +134,7 @@ impl Writer {
         })
     }
 
-    /// The index of the file that is being written.
+    /// The index of the current file.
     fn active_index(&self) -> FileIndex {
         let logs = self
             .logs
@@ -143,7 +145,8 @@ impl Writer {
         }
     }
 
-    /// Turns the logs' extents in `file` into summaries; returns how many logs have some.
+    /// Registers `file` as closed and replaces each log's extents in it with a summary. Returns the
+    /// number of logs with batches in the file.
     fn seal_logs(&self, file: FileId, closed: Closed, index: FileIndex) -> usize {
         self.parts.files.add(file, closed, Some(index));
         let sealed = self.logs.values().map(|log| log.index.write().seal());
@@ -155,14 +158,14 @@ impl Writer {
             Ok(())
         } else {
             let index = self.active_index();
-            // Without a footer the next opening reads the file instead.
+            // If this fails, the next recovery scans the file instead.
             write_footer(&self.current, &index).await;
             self.current.file.sync_data().await
         };
         self.shard
             .queue
             .close(&StoreError::Offline("the shard is closed".to_owned()));
-        // Before the logs are forgotten: without them no file seems to be needed.
+        // Stop the rewriter first: with the logs unregistered, every file would look unused.
         self.garbage.ended.cancel();
         self.parts.registry.remove_shard(self.shard.id);
         self.logs.clear();
@@ -170,7 +173,8 @@ impl Writer {
     }
 }
 
-/// Writes the footer of `current` behind its data, not synced; returns where it ends.
+/// Writes the footer after the data of `current`, without a sync. Returns the footer's end
+/// position, or `None` if the write failed.
 async fn write_footer(current: &Current, index: &FileIndex) -> Option<u64> {
     let position = current.position;
     let payload = index.encode_footer(position);

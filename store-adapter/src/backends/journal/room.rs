@@ -1,4 +1,5 @@
-//! Room on the volume: reserved ahead of the rounds, and left to what frees it.
+//! Disk space for the writer: preallocates journal files, and keeps appends out of the volume's
+//! reserve, which operations that reclaim space depend on.
 
 use super::files::path;
 use super::queue::Queued;
@@ -6,11 +7,12 @@ use super::writer::{Parts, Writer};
 use crate::store::StoreError;
 use crate::volume::{Reserve, VolumeError};
 
-/// Space that is reserved ahead, bytes: a full disk is then found before anything is written.
+/// Maximum bytes preallocated beyond a write. Preallocation detects a full disk before writing.
 const RESERVE_STEP: u64 = 8 << 20;
 
 impl Parts {
-    /// Makes files smaller where the volume is, unless somebody chose what is reserved.
+    /// Limits the journal file size on a small volume, so that a rewrite fits in the reserve.
+    /// Applies only to the automatic reserve, [`Reserve::Part`].
     pub(super) async fn fit_files_to_volume(&mut self) {
         if self.config.reserve == Reserve::Part
             && let Ok(space) = self.files.volume().space().await
@@ -22,8 +24,8 @@ impl Parts {
 }
 
 impl Writer {
-    /// Why appends are refused though the disk is not full yet. What is reserved already is used
-    /// up first; what deletes goes on.
+    /// The error for the appends in `taken` if free space has fallen below the reserve. Appends
+    /// that fit in preallocated space still succeed, as do commands that append nothing.
     pub(super) async fn no_room_for(&self, taken: &[Queued]) -> Option<StoreError> {
         let bytes = taken.iter().map(|queued| queued.command.append_bytes());
         let bytes: usize = bytes.sum();
@@ -44,16 +46,16 @@ impl Writer {
         Some(StoreError::Full { path })
     }
 
-    /// Makes sure of the space of a round, and of more.
+    /// Preallocates `len` bytes for a group commit, and one step more if there is space.
     pub(super) async fn reserve(&mut self, len: u64) -> Result<(), StoreError> {
         let end = self.current.position.saturating_add(len);
         if end <= self.current.allocated {
             return Ok(());
         }
         let segment = self.parts.config.segment_bytes;
-        // The last step is taken from the room that a copy of a file needs.
+        // Keep the step small: the last one uses up reserve that a file rewrite needs.
         let step = RESERVE_STEP.min(segment / 8);
-        // Not beyond where the file is closed: what is reserved there is nobody's until it goes.
+        // Stop at the roll size: space allocated past it is wasted until the file is deleted.
         let ahead = end.saturating_add(step).min(segment.max(end));
         for wanted in [ahead, end] {
             match self.current.file.allocate(wanted).await {
@@ -62,7 +64,7 @@ impl Writer {
                     return Ok(());
                 }
                 Err(VolumeError::NoSpace { .. }) => {}
-                // Reserving is a precaution; the write itself will tell.
+                // Preallocation is only a precaution. The write will report any real failure.
                 Err(_) => return Ok(()),
             }
         }

@@ -1,8 +1,8 @@
-//! One round of the writer: commands become frames, frames become bytes.
+//! Plans and encodes one group commit (a *round*): commands become frames, and frames become bytes.
 //!
-//! Planning is pure. Within a round the groups of one log are put side by side, so that a log's
-//! batches lie together in the file; the order of a log's own groups is kept, and a group of
-//! several logs stays where it is, as a barrier.
+//! Planning does no I/O. Frames are sorted by log, so that a log's batches are contiguous in the
+//! file. Each log's own order is preserved. An atomic group of operations that spans several logs
+//! is a barrier: it keeps its position, and nothing moves across it.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use smallvec::{SmallVec, smallvec};
@@ -17,38 +17,38 @@ use crate::ids::{LeaderEpoch, LogId};
 use crate::record::batch::{HEADER_LEN, StampedBatch};
 use crate::store::{Append, LogState, Op, StoreError};
 
-/// Records up to this size are copied next to their header: below it a copy is cheaper than one
-/// more buffer in the system call.
+/// A batch's records are copied next to its header up to this many bytes, where a copy is cheaper
+/// than another buffer in the vectored write.
 const COPY_MAX: usize = 2 << 10;
-/// Bytes of catalogue after which a checkpoint starts a new part.
+/// Bytes of catalog entries after which a checkpoint starts a new frame.
 const CHECKPOINT_PART: usize = 1 << 20;
 
-/// What stands behind a frame's header.
+/// A frame's payload.
 #[derive(Debug, Clone)]
 enum Body {
     Bytes(Bytes),
     Batch(StampedBatch),
 }
 
-/// Frames that stay together.
+/// Frames that stay adjacent when a group commit is sorted.
 #[derive(Debug)]
 struct Unit {
-    /// The log, if all frames are of one.
+    /// The log, if all frames belong to the same one.
     log: Option<LogId>,
     frames: SmallVec<[(Frame, Body); 1]>,
 }
 
-/// An outcome that waits for the round to be durable.
+/// A reply that is held until the group commit is durable.
 #[derive(Debug)]
 pub(crate) enum Pending {
-    /// Of a group, a creation, a deletion.
+    /// For an atomic group of operations, a create or a delete.
     Done(Reply<()>),
-    /// Of an acquisition.
+    /// For an acquire, which returns the log's state.
     Acquired(LogId, Reply<LogState>),
 }
 
 impl Pending {
-    /// Answers with a failure.
+    /// Replies with `error`.
     pub(crate) fn fail(self, error: StoreError) {
         match self {
             Self::Done(reply) => answer(reply, Err(error)),
@@ -57,31 +57,31 @@ impl Pending {
     }
 }
 
-/// A planned round.
+/// A planned group commit.
 #[derive(Debug)]
 pub(crate) struct Plan {
     units: Vec<Unit>,
-    /// What becomes of the catalogue.
+    /// The catalog changes to publish once it is durable.
     pub(crate) staged: Staged,
-    /// Whom to tell.
+    /// The replies to send once it is durable.
     pub(crate) pending: Vec<Pending>,
 }
 
-/// A round as bytes.
+/// An encoded group commit.
 #[derive(Debug)]
 pub(crate) struct Encoded {
-    /// The bytes, in order.
+    /// The buffers to write, in order.
     pub(crate) parts: Vec<Bytes>,
-    /// How many they are.
+    /// Their total length in bytes.
     pub(crate) len: u64,
     /// Append frames with their positions, in order.
     pub(crate) appends: Vec<(Frame, u64)>,
-    /// The commit frame.
+    /// Position and checksum of the commit frame.
     pub(crate) anchor: Anchor,
 }
 
 impl Plan {
-    /// Nothing planned yet of so many commands.
+    /// An empty plan with capacity for `commands` commands.
     pub(crate) fn of(commands: usize) -> Self {
         Self {
             units: Vec::with_capacity(commands),
@@ -95,8 +95,9 @@ impl Plan {
         self.units.is_empty()
     }
 
-    /// Plans `queued` over `table`, or refuses it. `failed_until` is the number of the command up
-    /// to which the log's commands fail because one before them failed.
+    /// Validates `queued` against `table` and the staged changes, then adds or rejects it.
+    /// `failed_until` gives, for a log, the number of the last command that must fail because an
+    /// earlier write failed (INV-P3).
     pub(crate) fn add(
         &mut self,
         table: &Table,
@@ -180,7 +181,7 @@ impl Plan {
         }
     }
 
-    /// Why a group fails that was queued behind one that failed.
+    /// The error for operations that were queued after a failed write to one of their logs.
     fn behind_a_failure(&self, table: &Table, ops: &[Op]) -> StoreError {
         for op in ops {
             if let (Op::Append(append), Some(entry)) = (op, self.staged.get(table, op.log()))
@@ -254,7 +255,8 @@ impl Plan {
         });
     }
 
-    /// The round's bytes for `start` in a file with `seed` whose position 0 has `first_lsn`.
+    /// Encodes the group commit for position `start` of a file. `seed` is the file's checksum seed,
+    /// and `first_lsn` the log sequence number of its position 0.
     pub(crate) fn encode(&mut self, seed: Seed, start: u64, first_lsn: u64) -> Encoded {
         self.gather();
         let mut out = Encoder::new(seed, start, &self.units);
@@ -268,14 +270,14 @@ impl Plan {
         out.finish(self.staged.ends())
     }
 
-    /// Sorts by log between the groups of several logs.
+    /// Sorts the units by log, without moving any across a unit that spans several logs.
     fn gather(&mut self) {
         for run in self
             .units
             .chunk_by_mut(|a, b| a.log.is_some() && b.log.is_some())
         {
-            // Stable, so that the order of each log's groups stays; by keys beside the units, which
-            // are large.
+            // A stable sort preserves each log's order. Cached keys avoid moving the large units
+            // repeatedly.
             run.sort_by_cached_key(|unit| unit.log);
         }
     }
@@ -296,7 +298,7 @@ fn append_frame(append: Append) -> (Frame, Body) {
     (frame, Body::Batch(append.batch))
 }
 
-/// The checkpoint round at the head of a file: the whole catalogue.
+/// Encodes the checkpoint that starts a file: a group commit that holds the whole catalog.
 pub(crate) fn checkpoint(table: &Table, seed: Seed, start: u64) -> Encoded {
     let mut parts = vec![BytesMut::new()];
     for (log, entry) in table {
@@ -329,7 +331,7 @@ pub(crate) fn checkpoint(table: &Table, seed: Seed, start: u64) -> Encoded {
     out.finish(Vec::new())
 }
 
-/// One frame that is no part of a round: the footer.
+/// Encodes the footer, the only frame outside a group commit.
 pub(crate) fn footer(payload: Bytes, seed: Seed, position: u64) -> Vec<Bytes> {
     let frame = Frame {
         payload_len: u32::try_from(payload.len()).unwrap_or(u32::MAX),
@@ -340,13 +342,14 @@ pub(crate) fn footer(payload: Bytes, seed: Seed, position: u64) -> Vec<Bytes> {
     vec![head.freeze(), payload]
 }
 
-/// Lays frames out: one buffer for headers and small bodies, larger records by reference.
+/// Encodes frames. Headers and small payloads are copied into one buffer, the arena; larger records
+/// are referenced without a copy.
 struct Encoder {
     seed: Seed,
     start: u64,
     position: u64,
     arena: BytesMut,
-    /// Records that follow the arena's bytes up to the length.
+    /// Records that were not copied, each with the arena offset at which it is inserted.
     cuts: Vec<(usize, Bytes)>,
     crc: u32,
     frames: u32,

@@ -1,7 +1,8 @@
-//! The lengths with which an opening seals the files before its own.
+//! Computes the *seals*: the final lengths that recovery records for all earlier journal files.
 //!
-//! That includes files of its own epoch, when a process opens a shard again. The header that gives
-//! the length of one may be in an abandoned file, whose removal a file server may yet execute.
+//! When a process reopens a shard, this includes files of its own epoch. The header that records
+//! such a file's length may be in an abandoned file, whose deletion a file server may still
+//! execute.
 
 use std::collections::BTreeMap;
 
@@ -10,12 +11,12 @@ use super::read::Read;
 use super::sources::Source;
 use super::table::Table;
 
-/// The seals that follow those of `before`, when the writer of `own` has read `sources` and found
-/// `table`.
+/// The seals that replace `before`. `own` is the new writer's file, and `table` is the catalog
+/// recovered from `sources`.
 ///
-/// While a log is damaged, files may be put back. Then all that is known of their lengths is kept,
-/// and none is sealed with a length that is only what could be read of it: that may lack what was
-/// cut off, or have a round that failed.
+/// While a log is corrupt, an operator may restore files. All known lengths are then kept, and a
+/// file is not sealed merely at the length that could be read: that length may miss truncated data,
+/// or include a failed group commit.
 pub(super) fn next(
     before: &BTreeMap<String, u64>,
     own: FileId,

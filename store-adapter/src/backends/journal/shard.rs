@@ -1,4 +1,4 @@
-//! What the writer of a shard shares with everybody else: the queue, and what is published.
+//! The state that a shard's writer shares with other tasks: its queues and its published logs.
 
 use std::sync::Arc;
 
@@ -15,19 +15,19 @@ use crate::store::registry::Registered;
 use crate::store::{Bounds, StoreError};
 use crate::volume::VolumePath;
 
-/// A shard that is open, or was.
+/// An open or closed shard.
 #[derive(Debug)]
 pub(crate) struct Shard {
-    /// Its number.
+    /// The shard's ID.
     pub(crate) id: ShardId,
-    /// What waits for its writer; closed with the shard.
+    /// Commands for the writer. Closing this queue closes the shard.
     pub(crate) queue: Queue,
-    /// What waits for whoever gives space back.
+    /// Compaction requests for the rewriter.
     pub(crate) rewrites: Rewrites,
 }
 
 impl Shard {
-    /// A shard that takes commands.
+    /// Creates an open shard with empty queues.
     pub(crate) fn new(id: ShardId, queue_bytes: usize) -> Self {
         Self {
             id,
@@ -36,7 +36,7 @@ impl Shard {
         }
     }
 
-    /// Why the shard serves nothing, if it does not.
+    /// Fails with the reason if the shard is closed.
     pub(crate) fn check(&self) -> Result<(), StoreError> {
         self.queue.closed().map_or(Ok(()), Err)
     }
@@ -56,7 +56,7 @@ impl Written for Shard {
     }
 }
 
-/// A log as it is published.
+/// The published state of a log, as readers see it.
 #[derive(Debug)]
 pub(crate) struct Log {
     /// Its id.
@@ -65,16 +65,16 @@ pub(crate) struct Log {
     pub(crate) name: Arc<str>,
     /// Its shard.
     pub(crate) shard: Arc<Shard>,
-    /// Start and durable end.
+    /// Log start offset and durable end offset.
     pub(crate) bounds: watch::Sender<Bounds>,
-    /// Where its batches lie.
+    /// Where its batches are stored.
     pub(crate) index: RwLock<LogIndex>,
-    /// Why it can't be served.
+    /// The error to return if the log is corrupt.
     pub(crate) damaged: Option<StoreError>,
 }
 
 impl Log {
-    /// Whether the log can be read.
+    /// Fails if the shard is closed or the log is corrupt.
     pub(crate) fn check(&self) -> Result<(), StoreError> {
         self.shard.check()?;
         self.damaged.clone().map_or(Ok(()), Err)

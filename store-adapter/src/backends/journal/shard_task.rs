@@ -1,4 +1,4 @@
-//! The io task of one shard, from recovery until it is closed.
+//! The I/O task of one shard, from recovery until it is closed.
 
 use std::sync::Arc;
 
@@ -11,7 +11,8 @@ use crate::ids::OwnerEpoch;
 use crate::store::ShardInfo;
 use crate::volume::owned::OwnedFiles;
 
-/// Opens a shard, says how that went, and writes it until it is closed.
+/// Recovers a shard, sends the result to `opened`, and runs its writer and rewriter until the shard
+/// is closed.
 pub(super) async fn run_shard(
     mut parts: Parts,
     owned: OwnedFiles,
@@ -35,7 +36,7 @@ pub(super) async fn run_shard(
         Ok(mut state) => {
             let dead = std::mem::take(&mut state.dead);
             let info = state.info.clone();
-            // Those of files that are gone are of no more use.
+            // Drop the recorded lengths of files that no longer exist.
             let there = |id: &FileId| id.shard != shard.id || parts.files.has(*id);
             parts.known.lock().retain(|id, _| there(id));
             let writer = Writer::new(parts, shard, state);
@@ -45,7 +46,7 @@ pub(super) async fn run_shard(
             let name = format!("journal-space-{}", rewriter_of.0);
             let rewriting = runtime.spawn_io(&name, rewriter);
             writer.run(dead).await;
-            // Whoever opens the shard next finds nothing of it under way.
+            // Wait for the rewriter, so that no rewrite is in flight when the shard is reopened.
             garbage.ended.cancel();
             rewriting.await;
         }

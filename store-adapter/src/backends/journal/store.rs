@@ -30,10 +30,10 @@ use crate::store::{
 use crate::volume::Volume;
 use crate::volume::owned::OwnedFiles;
 
-/// Reading tasks.
+/// Number of reader tasks.
 const READERS: usize = 2;
 
-/// The store of journals on one volume.
+/// The log store that keeps one journal per shard on a volume.
 #[derive(Debug)]
 pub struct JournalStore {
     env: Env,
@@ -42,7 +42,7 @@ pub struct JournalStore {
     files: Arc<Files>,
     registry: Arc<Registry>,
     shards: Shards<Shard>,
-    /// Each shard's writer, if it runs or ran. Opening and closing a shard take turns at its lock.
+    /// Each shard's writer task, if started. The inner lock serializes opening and closing a shard.
     tasks: Mutex<BTreeMap<ShardId, Arc<tokio::sync::Mutex<Option<Task>>>>>,
     known: Arc<Mutex<BTreeMap<FileId, u64>>>,
     readers: Vec<mpsc::Sender<reader::Job>>,
@@ -64,7 +64,7 @@ impl JournalStore {
         let readers = (0..READERS).map(|n| {
             let (jobs, queue) = mpsc::channel(reader::JOBS_MAX);
             let task = Box::pin(reader::run(Arc::clone(&files), queue));
-            // Ends with the last sender.
+            // The task exits when the last sender is dropped.
             drop(env.runtime.spawn_io(&format!("journal-read-{n}"), task));
             jobs
         });
@@ -128,7 +128,7 @@ impl JournalStore {
         let (files, clock) = (Arc::clone(&self.files), Arc::clone(&self.env.clock));
         let keeper = Box::pin(keeper::run(files, clock, id, Arc::clone(&all), queue));
         let name = format!("journal-keep-{}", id.0);
-        // Ends with the writer.
+        // The task exits when the writer and rewriter drop their senders.
         drop(self.env.runtime.spawn_io(&name, keeper));
         let parts = Parts {
             env: self.env.clone(),
@@ -146,12 +146,12 @@ impl JournalStore {
         let task = self.env.runtime.spawn_io(&name, Box::pin(task));
         *writer = Some(Task(task));
         let outcome = outcome.await;
-        // Also after a failure: its queue says why.
+        // Register the shard even after a failure, so that its closed queue reports the error.
         self.shards.insert(shard);
         outcome.unwrap_or_else(|_| Err(StoreError::Offline("the writer has stopped".to_owned())))
     }
 
-    /// Closes a shard and waits for the end of its writer.
+    /// Closes a shard and waits for its writer to exit.
     async fn end(&self, id: ShardId, shard: Option<Arc<Shard>>, task: Task) {
         task.end(shard).await;
         self.registry.remove_shard(id);

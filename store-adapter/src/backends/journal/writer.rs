@@ -1,7 +1,8 @@
-//! The writer of a shard: takes what is queued, commits it as one round, publishes, answers.
+//! A shard's writer: group-commits the queued commands, publishes the result and acknowledges them.
 //!
-//! No timer: a round holds what was queued while the last one was synced. The writer alone changes
-//! the catalogue; readers see what it published. No lock is held while it writes or syncs.
+//! There is no linger timer: a group commit holds the commands queued during the previous one. Only
+//! the writer changes the catalog of logs, and readers see only its published state. It holds no
+//! lock while it writes or syncs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,20 +31,21 @@ use crate::store::{LogState, StoreError};
 use crate::volume::VolumeError;
 use crate::volume::owned::{Claim, OwnedError};
 
-/// Bytes after which the local index gets a checkpoint.
+/// Maximum bytes written before a checkpoint of the local index is due.
 const CHECKPOINT_BYTES: u64 = 16 << 20;
-/// How often an unanswered claim check is repeated, and after what pause.
+/// Attempts at an ownership check that fails with an I/O error, and the pause between them.
 const CHECK_TRIES: u32 = 5;
 const CHECK_PAUSE: Duration = Duration::from_millis(50);
 
-/// What a writer is made of besides the shard.
+/// The writer's dependencies, other than its shard.
 #[derive(Debug, Clone)]
 pub(crate) struct Parts {
     pub(crate) env: Env,
     pub(crate) config: JournalConfig,
     pub(crate) files: Arc<Files>,
     pub(crate) registry: Arc<Registry>,
-    /// Data lengths of files whose sync failed, for an opening by the same process.
+    /// Committed data length of each file whose write or sync failed. Recovery uses it if this
+    /// process reopens the shard.
     pub(crate) known: Arc<Mutex<BTreeMap<FileId, u64>>>,
     pub(crate) keeper: mpsc::Sender<Job>,
     /// Whether the next checkpoint of the local index must hold all logs.
@@ -56,35 +58,35 @@ pub(crate) struct Writer {
     pub(super) parts: Parts,
     pub(super) shard: Arc<Shard>,
     pub(super) claim: Arc<Claim>,
-    /// What is told to whoever gives space back.
+    /// State shared with the rewriter, which reclaims disk space.
     pub(super) garbage: Arc<Garbage>,
     pub(super) table: Table,
     pub(super) logs: BTreeMap<LogId, Arc<Log>>,
     pub(super) current: Current,
-    /// How many logs need each closed file.
+    /// Reference count of each closed file: the number of logs with batches in it.
     pub(super) refs: BTreeMap<FileId, usize>,
-    /// Up to which command those of a log fail, because one before them did.
+    /// For each log with a failed write, the number of the last command that must also fail.
     failed: BTreeMap<LogId, u64>,
-    /// The current file may hold a round that was not committed: it is left before the next one.
+    /// The current file may hold a failed group commit, so the writer must roll before the next.
     pub(super) must_leave: bool,
-    /// Files whose length only the next file's header tells.
+    /// Files whose data length is recorded only in the next file's header.
     pub(super) unsure: BTreeSet<FileId>,
     /// Logs that changed since the last checkpoint of the local index.
     dirty: BTreeSet<LogId>,
-    /// Bytes written since then.
+    /// Bytes written since that checkpoint.
     dirty_bytes: u64,
 }
 
-/// Why a round was not committed.
+/// Why a group commit failed.
 enum Failure {
-    /// Nothing of it was written.
+    /// Nothing was written.
     Nothing(StoreError),
-    /// It may be in the file, or come to be.
+    /// The frames may be in the file, or may still reach it.
     Unsure(VolumeError),
 }
 
 impl Writer {
-    /// The writer of a shard that was opened; publishes its logs.
+    /// Creates the writer of a recovered shard and publishes its logs.
     pub(crate) fn new(parts: Parts, shard: Arc<Shard>, opened: Opened) -> Self {
         let mut logs = BTreeMap::new();
         let mut indexes = opened.indexes;
@@ -115,7 +117,7 @@ impl Writer {
         }
     }
 
-    /// Who gives the shard's space back, until [`Garbage::ended`].
+    /// Creates the rewriter, which reclaims the shard's disk space until [`Garbage::ended`].
     pub(crate) fn rewriter(&self) -> Rewriter {
         Rewriter {
             env: self.parts.env.clone(),
@@ -129,7 +131,7 @@ impl Writer {
         }
     }
 
-    /// Commits rounds until the shard is closed.
+    /// Deletes the unused files `dead`, then executes commands until the shard is closed.
     pub(crate) async fn run(mut self, dead: Vec<FileId>) {
         self.remove_files(dead).await;
         loop {
@@ -185,7 +187,8 @@ impl Writer {
             && self.shard.check().is_ok()
             && let Err(error) = self.roll().await
         {
-            // The current file can grow on; the next round tries again. A full disk is said once.
+            // The current file can keep growing, and the next group commit retries the roll. A full
+            // disk is reported elsewhere, so it needs no warning here.
             if matches!(error, VolumeError::NoSpace { .. }) {
                 tracing::debug!(%error, "failed to roll to a new journal file");
             } else {
@@ -230,7 +233,7 @@ impl Writer {
     }
 
     async fn failed_round(&mut self, plan: Plan, failure: Failure) {
-        // What is queued by now was queued behind it.
+        // INV-P3: the commands already queued for these logs must fail too.
         let number = self.shard.queue.last_number();
         for log in plan.staged.logs() {
             self.failed.insert(*log, number);
@@ -259,7 +262,8 @@ impl Writer {
         }
     }
 
-    /// The file can't be left. With a full disk that may change; otherwise the shard ends.
+    /// Handles a failed roll away from an unusable file. A full disk may be temporary; any other
+    /// error takes the shard offline.
     fn leave_failed(&self, error: &VolumeError) -> StoreError {
         let error = super::volume_error(error);
         if matches!(error, StoreError::Full { .. }) {
@@ -274,7 +278,8 @@ impl Writer {
         error
     }
 
-    /// Whether the shard is still owned, asked until there is an answer.
+    /// Checks that this broker still owns the shard, retrying on I/O errors. Runs after the sync
+    /// and before the acknowledgement (INV-S1).
     async fn check_claim(&self) -> Result<(), OwnedError> {
         if planted(Fault::NoClaimCheck) {
             return Ok(());
@@ -359,7 +364,7 @@ impl Writer {
             }
             self.table.insert(id, entry);
         }
-        // The last one first: who waits for several waits for them in order, and is woken once.
+        // In reverse order, so that a caller who awaits several commits in order wakes only once.
         for pending in plan.pending.into_iter().rev() {
             match pending {
                 Pending::Done(reply) => answer(reply, Ok(())),
@@ -375,7 +380,8 @@ impl Writer {
         }
     }
 
-    /// Hands the keeper what changed, unless it is busy: then the next time.
+    /// Sends the changed logs to the background task (`keeper`) for an index checkpoint. If its
+    /// queue is full, a later group commit retries.
     fn checkpoint(&mut self) {
         let Ok(permit) = self.parts.keeper.try_reserve() else {
             return;
@@ -410,7 +416,7 @@ impl Writer {
         })
     }
 
-    /// Forgets a log that was deleted; returns the files that nothing needs any more.
+    /// Removes a deleted log. Returns the files that are no longer referenced.
     fn forget(&mut self, id: LogId) -> Vec<FileId> {
         self.table.remove(&id);
         let Some(log) = self.logs.remove(&id) else {
@@ -448,10 +454,10 @@ impl Writer {
         for file in files {
             let before = file.seq.checked_sub(1).map(|seq| FileId { seq, ..file });
             if before.is_some_and(|before| self.unsure.contains(&before)) {
-                // Its header tells how long the file before it is. The next owner removes both.
+                // This header records the previous file's length. The next owner deletes both.
                 continue;
             }
-            // What made it needless must not be taken back by a power cut.
+            // INV-S5: the change that made the file obsolete must be durable before the deletion.
             let behind = unsynced.then(|| Arc::clone(&self.current.file));
             self.keep(Job::Remove(file, behind)).await;
         }
@@ -475,7 +481,7 @@ fn new_log(id: LogId, entry: &Entry, shard: &Arc<Shard>) -> Arc<Log> {
     })
 }
 
-/// Takes one use of each of `files` away; returns those that have none left.
+/// Decrements the reference count of each of `files`. Returns those that reach zero.
 fn unreferenced(refs: &mut BTreeMap<FileId, usize>, files: Vec<FileId>) -> Vec<FileId> {
     let mut dead = Vec::new();
     for file in files {
