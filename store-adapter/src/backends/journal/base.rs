@@ -1,5 +1,6 @@
-//! From where the catalogue of a shard is replayed: the newest file that begins with a whole
-//! checkpoint, or what the local index says of a later one whose checkpoint is damaged.
+//! Chooses the base file, where replay of a shard's catalog starts. This is the newest file that
+//! starts with an intact checkpoint, or a later file whose corrupt checkpoint the local index can
+//! replace.
 
 use super::file::FileId;
 use super::files::path;
@@ -8,28 +9,30 @@ use super::read::Read;
 use super::sources::Source;
 use crate::store::StoreError;
 
-/// Where the replay begins.
+/// The starting point of the replay.
 #[derive(Debug)]
 pub(crate) struct Base {
-    /// The file; `None` when none begins with a whole checkpoint: then it is the first one.
+    /// The base file. `None` if there is no usable checkpoint; replay then starts at the first
+    /// file.
     pub(crate) file: Option<FileId>,
-    /// What the local index says of that file.
+    /// The local index's checkpoint for that file.
     hint: Option<Hint>,
-    /// Whether the file's checkpoint is damaged, and the hint stands for it.
+    /// Whether the hint replaces the file's own checkpoint, which is corrupt.
     mends: bool,
 }
 
 impl Base {
-    /// The hint for the replay of `source`. Of one whose rounds were not synced a power cut may
-    /// have taken something before the round of the hint: it is read from its beginning.
+    /// The hint from which to resume the replay of `source`. A file written with `flush.policy=os`
+    /// may have lost data before the hinted position in a power cut, so it is read from the start
+    /// unless the hint replaces its checkpoint.
     pub(crate) fn hint(&self, source: &Source) -> Option<&Hint> {
         let unsynced = source.header.is_some_and(|header| header.unsynced);
         let hint = self.hint.as_ref().filter(|hint| hint.file == source.id);
         hint.filter(|_| self.mends || !unsynced)
     }
 
-    /// Notes the damage of `source` that the hint shows: a checkpoint for which it stands, and an
-    /// end before a round that was durable, which in the file itself looks like a torn tail.
+    /// Records corruption of `source` that the hint reveals: an invalid checkpoint, or truncation
+    /// before the end of a durable group commit, which would otherwise look like a torn tail.
     pub(crate) fn judge(&self, source: &Source, read: &mut Read) {
         if self.mends && self.file == Some(source.id) {
             read.found_damaged("invalid checkpoint");
@@ -42,18 +45,18 @@ impl Base {
         }
     }
 
-    /// Whether the file has an owner's epoch behind that of `source`.
+    /// Whether the base file has a later owner epoch than `source`.
     pub(crate) fn outdates(&self, source: &Source) -> bool {
         self.file.is_some_and(|base| source.id.epoch < base.epoch)
     }
 
-    /// Whether the catalogue is replayed from `source`, too.
+    /// Whether `source` is included in the replay of the catalog.
     pub(crate) fn replays(&self, source: &Source) -> bool {
         self.file.is_none_or(|base| source.id >= base)
     }
 }
 
-/// Finds it; `hint` is what the local index has, of whatever file.
+/// Chooses the base file. `hint` is the local index's checkpoint, which may be for any file.
 pub(crate) async fn find(sources: &[Source], hint: Option<Hint>) -> Result<Base, StoreError> {
     let whole = newest_checkpoint(sources).await?;
     let hinted = hint
@@ -68,7 +71,7 @@ pub(crate) async fn find(sources: &[Source], hint: Option<Hint>) -> Result<Base,
     };
     let later = whole.is_none_or(|whole| hint.file > whole);
     let mends = later && holds(source, &hint).await?;
-    // Births in the hint are by the lsns of the header, and a header that was made up has others.
+    // The hint's log creation LSNs follow the original header; a reconstructed one has other LSNs.
     let fits = mends || Some(hint.file) == whole && !source.is_mended();
     Ok(Base {
         file: if mends { Some(hint.file) } else { whole },
@@ -77,7 +80,7 @@ pub(crate) async fn find(sources: &[Source], hint: Option<Hint>) -> Result<Base,
     })
 }
 
-/// Whether `source`, which does not begin with a whole checkpoint, has the round of `hint`.
+/// Whether `source`, which has no intact checkpoint, contains the group commit of `hint`.
 async fn holds(source: &Source, hint: &Hint) -> Result<bool, StoreError> {
     if source.header.is_none() || source.is_rewritten() {
         return Ok(false);
@@ -88,7 +91,7 @@ async fn holds(source: &Source, hint: &Hint) -> Result<bool, StoreError> {
     }
 }
 
-/// The newest file that begins with a whole checkpoint.
+/// The newest file that starts with an intact checkpoint.
 async fn newest_checkpoint(sources: &[Source]) -> Result<Option<FileId>, StoreError> {
     for source in sources.iter().rev() {
         match source.has_checkpoint().await {
@@ -101,9 +104,9 @@ async fn newest_checkpoint(sources: &[Source]) -> Result<Option<FileId>, StoreEr
     Ok(None)
 }
 
-/// The catalogue can't be replayed from a file that was written anew: what was trimmed and deleted
-/// is not in it. A file goes that way only when a later one has a durable checkpoint, so without
-/// one that checkpoint is damaged: that of the newest file, if its `witness` tells which that is.
+/// Rejects the shard if the replay would include a rewritten file, which no longer records trims
+/// and deletions. A file is rewritten only after a later file has a durable checkpoint, so that
+/// checkpoint must be corrupt. The error names `witness`, the file in `newest.json`, if possible.
 pub(crate) fn refuse_rewritten(
     sources: &[Source],
     base: &Base,

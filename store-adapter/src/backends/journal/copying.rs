@@ -1,5 +1,4 @@
-//! How a journal file is written anew: what of the old one is needed, frame by frame, and the bytes
-//! of the new one.
+//! The copy step of a rewrite: validates the old file's live frames and encodes the new file.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -11,7 +10,7 @@ use super::payload::Round;
 use crate::ids::LogId;
 use crate::volume::VolumeError;
 
-/// What of a log has to be kept of a file.
+/// One log's live extents in one file. `start` is the log start offset.
 #[derive(Debug)]
 pub(super) struct Needed {
     pub(super) log: LogId,
@@ -20,13 +19,13 @@ pub(super) struct Needed {
     pub(super) extents: Vec<Extent>,
 }
 
-/// How many bytes that is.
+/// Total size of the live extents in bytes.
 pub(super) fn bytes_of(needed: &[Needed]) -> u64 {
     let extents = needed.iter().flat_map(|one| &one.extents);
     extents.map(|extent| u64::from(extent.bytes)).sum()
 }
 
-/// Where the data of a closed file ends.
+/// The data length of a closed file, excluding its footer.
 pub(super) async fn data_len(files: &Files, id: FileId) -> Result<u64, VolumeError> {
     let Some(closed) = files.closed_file(id) else {
         let path = path(id).to_string();
@@ -40,13 +39,14 @@ pub(super) async fn data_len(files: &Files, id: FileId) -> Result<u64, VolumeErr
     Ok(footer.map_or(closed.len, |footer| footer.position))
 }
 
-/// Takes the frames of a log, in order of offset.
+/// A sink that receives each log's frames in offset order.
 pub(super) trait Taker {
-    /// Takes one; `batch` is its payload.
+    /// Receives one frame; `batch` is its payload.
     fn take(&mut self, frame: &Frame, batch: &Bytes);
 }
 
-/// Hands over what is needed of one extent. `None` when the extent is not what the index says.
+/// Verifies an extent's live frames and passes them to `taker`. Returns `None` if the extent is
+/// corrupt or does not match the index.
 pub(super) fn each_needed(
     bytes: &Bytes,
     extent: &Extent,
@@ -84,14 +84,14 @@ pub(super) fn each_needed(
     (next == Some(extent.last.saturating_add(1))).then_some(())
 }
 
-/// A file that is written anew, round by round.
+/// Encodes a rewritten file, one group commit at a time.
 #[derive(Debug)]
 pub(super) struct Output {
     seed: Seed,
-    /// Where the round starts, in the file.
+    /// File position of the buffer `round`.
     pub(super) position: u64,
     pub(super) round: BytesMut,
-    /// Bytes at the head of the first round that are no frames.
+    /// Bytes of file header at the start of `round`; zero after the first group commit.
     head: usize,
     crc: u32,
     frames: u32,
@@ -127,7 +127,7 @@ impl Output {
         self.index.add(frame, position);
     }
 
-    /// Ends the round: its bytes, and where they go.
+    /// Ends the group commit, and returns its file position and bytes.
     pub(super) fn close(&mut self) -> (u64, Bytes) {
         let start = self.position;
         if self.frames > 0 {

@@ -1,4 +1,5 @@
-//! What of a shard's files is garbage, and what is worth to be done about it.
+//! Measures the garbage in a shard's journal files, and chooses the files to roll, rewrite or
+//! merge.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -15,27 +16,27 @@ use super::left_alone::LeftAlone;
 use super::rewrite::Rewriter;
 use crate::volume::{SpaceWatch, VolumeFile};
 
-/// A file is left alone while less than this part of a full one would be given back.
+/// A rewrite must free at least `segment_bytes` divided by this.
 const LEAST_PART: u64 = 16;
-/// Files of so few bytes together are joined however these are spread over them.
+/// Files with at most this many live bytes in total are merged even if one holds most of them.
 const SMALL_RUN: u64 = 1 << 20;
 
-/// What the writer tells whoever gives space back.
+/// State that the writer shares with the [`Rewriter`].
 #[derive(Debug)]
 pub(crate) struct Garbage {
-    /// Something is not needed any more.
+    /// Notified when more data may have become obsolete.
     pub(super) more: Notify,
-    /// The file that is being written: what was published is in it, or in its checkpoint.
+    /// The active file. Every published change is in its group commits or its checkpoint.
     pub(super) current: Mutex<Arc<dyn VolumeFile>>,
-    /// Bytes of its rounds.
+    /// Bytes written to the active file after its checkpoints.
     pub(super) written: AtomicU64,
-    /// The writer has ended.
+    /// Cancelled when the writer stops.
     pub(super) ended: CancellationToken,
 }
 
 impl Garbage {
-    /// Beside a writer of `current`, which has just begun. Files that were found are looked at
-    /// first.
+    /// Creates the state for the new active file `current`, and triggers a first pass over the
+    /// recovered files.
     pub(crate) fn new(current: Arc<dyn VolumeFile>) -> Self {
         let garbage = Self {
             more: Notify::new(),
@@ -49,8 +50,8 @@ impl Garbage {
 }
 
 impl Rewriter {
-    /// Whether enough of the file that is being written is not needed any more to copy the rest. It
-    /// would be closed only when it is full: never where appends are refused for want of space.
+    /// Whether the active file has enough garbage to be rolled early and rewritten. Otherwise it
+    /// rolls only when full, which never happens while appends are rejected for lack of space.
     pub(super) fn is_current_garbage(&self) -> bool {
         let written = self.garbage.written.load(Ordering::Relaxed);
         let least = self.config.segment_bytes / LEAST_PART;
@@ -69,8 +70,8 @@ impl Rewriter {
         self.is_worth(needed, written) && written - needed >= least
     }
 
-    /// Whether `needed` bytes are copied to get the rest of `len` back: less than half of them, and
-    /// three quarters where appends wait for the room.
+    /// Whether `needed` live bytes out of `len` are worth copying: less than half, or less than
+    /// three quarters while the volume is full.
     pub(super) fn is_worth(&self, needed: u64, len: u64) -> bool {
         needed
             < if self.is_full() {
@@ -80,12 +81,12 @@ impl Rewriter {
             }
     }
 
-    /// Whether appends wait for room.
+    /// Whether the volume is too full for appends.
     pub(super) fn is_full(&self) -> bool {
         self.config.space.as_ref().is_some_and(SpaceWatch::is_full)
     }
 
-    /// The file of which most is given back, if that is worth it.
+    /// The file whose rewrite frees the most bytes, among those worth rewriting.
     pub(super) fn pick(
         &self,
         left_alone: &LeftAlone,
@@ -104,11 +105,11 @@ impl Rewriter {
             .map(|(_, id, closed)| (id, closed))
     }
 
-    /// The closed files that somebody needs, in order, with about how many bytes of each; `None` of
-    /// one that has to stay as it is. One that nobody needs is about to be unlinked.
+    /// The referenced closed files in order, with their estimated live bytes, or `None` for a file
+    /// that must not be rewritten. Unreferenced files are about to be deleted and are omitted.
     fn wanted(&self, left_alone: &LeftAlone) -> Vec<(FileId, Closed, Option<u64>)> {
-        // Before the logs: one that is closed meanwhile would seem to be needed by nobody, and the
-        // files around it to follow one another.
+        // List the files before reading the logs. Otherwise a file closed in between would look
+        // unreferenced, and its neighbors would look consecutive.
         let files = self.files.closed(self.shard.id).into_iter();
         let mut needed = BTreeMap::new();
         let mut pinned = BTreeSet::new();
@@ -133,7 +134,7 @@ impl Rewriter {
         files.collect()
     }
 
-    /// The run of so many small files with the fewest bytes.
+    /// Picks the `join_files` consecutive small files with the fewest live bytes, for a merge.
     pub(super) fn small_files(&self, left_alone: &LeftAlone) -> Option<Vec<FileId>> {
         let count = self.config.join_files.max(2);
         let mut run: VecDeque<(FileId, u64)> = VecDeque::new();
@@ -149,7 +150,7 @@ impl Rewriter {
             run.push_back((id, needed));
             let bytes = run.iter().map(|(_, needed)| needed).sum();
             let fewer = best.as_ref().is_none_or(|(least, _)| bytes < *least);
-            // A large file is not copied again for each few small ones behind it.
+            // Avoid copying a large file again whenever a few small ones follow it.
             let even = bytes <= SMALL_RUN || run.iter().all(|(_, needed)| *needed <= bytes / 2);
             if run.len() == count && bytes <= self.config.segment_bytes && even && fewer {
                 best = Some((bytes, run.iter().map(|(id, _)| *id).collect()));

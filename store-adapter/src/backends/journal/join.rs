@@ -1,14 +1,13 @@
-//! Makes one file of several small ones that follow one another.
+//! Merges (*joins*) consecutive small journal files into one.
 //!
-//! A file goes when nobody needs it. The last batches of a log, or the one that stands for those
-//! that compaction left out, may need it for ever, so each file would leave a small one behind. So
-//! the first of a run of small files is written anew with what is needed of all of them, and the
-//! others go when it has its place. What it answers for is a run of lsns and, of each log, a run of
-//! offsets, as before.
+//! A log's last batches, or a filler batch left by compaction, can keep a file referenced forever,
+//! so small files would accumulate. A merge rewrites the first file of a run with the live batches
+//! of all of them, and deletes the others after the rename. Like any file, the result covers one
+//! contiguous range of LSNs and one contiguous range of offsets per log.
 //!
-//! Until the others are gone, batches lie in two files: an opening takes those of the earlier one
-//! (`index_logs`). So nothing may be sifted in the others once the joined one may have its place:
-//! they might come back without it.
+//! Until the others are deleted, batches exist in two files, and recovery uses the earlier one
+//! (`index_logs`). So the others must not be compacted once the merged file may be in place:
+//! records removed from them could reappear from the merged file.
 
 use std::sync::Arc;
 
@@ -30,18 +29,18 @@ use crate::record::rebuild::is_filler;
 use crate::runtime::Pace;
 use crate::store::{Left, Sieve, StoreError, StoredBatch};
 
-/// What became of a file that was to be joined with others.
+/// The outcome of a merge, sent to the writer.
 #[derive(Debug)]
 pub(crate) struct Joined {
-    /// The file, of which a use was counted by [`Command::Keep`].
+    /// The target file, on which [`Command::Keep`] took a reference.
     pub(super) into: FileId,
-    /// The others, if it has taken their place.
+    /// The files merged into it; empty if the merge failed.
     pub(super) from: Vec<FileId>,
-    /// What each log has in it then.
+    /// Each log's segment in the merged file.
     pub(super) logs: Vec<(LogId, Segment)>,
 }
 
-/// Leaves out the batches that only stand for others: the frame of the next one can.
+/// A filter that drops filler batches, since the next frame can cover their offsets.
 #[derive(Debug)]
 struct Fillers;
 
@@ -55,11 +54,11 @@ impl Sieve for Fillers {
 }
 
 impl Rewriter {
-    /// Joins one run of small files, if there is one; whether it may go better later. An error: the
-    /// shard has ended.
+    /// Merges one run of small files, if there is one. Returns whether a retry is needed. Fails
+    /// only if the shard was closed or lost.
     ///
-    /// `unsettled` is a file of which it is not known whether it was joined. Until it is, nothing
-    /// of the shard may be compacted or joined.
+    /// Sets `unsettled` to the target file if the outcome is unknown. Until [`Self::settle`]
+    /// resolves that, no file of the shard may be compacted or merged.
     pub(super) async fn join(
         &self,
         left_alone: &mut LeftAlone,
@@ -71,12 +70,12 @@ impl Rewriter {
         let Some(&into) = run.first() else {
             return Ok(false);
         };
-        // Nobody may remove it while it takes the place of others.
+        // Take a reference, so that the target is not deleted during the merge.
         let (reply, outcome) = oneshot::channel();
         self.shard.queue.push(Command::Keep(into, reply));
         match outcome.await.unwrap_or_else(|_| Err(closed())) {
             Ok(()) => {}
-            // It is about to go, or the writer has too much to do.
+            // The file is about to be deleted, or the writer is overloaded.
             Err(_) if self.shard.check().is_ok() => return Ok(true),
             Err(_) => return Err(Failed::Ended),
         }
@@ -94,15 +93,15 @@ impl Rewriter {
         } else {
             self.tell(into, Vec::new(), Vec::new()).await?;
         }
-        // One of them was trimmed away meanwhile: nobody needs it any more.
+        // One of the files was trimmed and deleted during the merge.
         if matches!(failed, Failed::Step(_)) && !run.iter().all(|id| self.files.has(*id)) {
             return Ok(true);
         }
         Ok(self.note(into, failed, left_alone))
     }
 
-    /// Writes the file anew that may have been joined, with its own batches alone: then it is not.
-    /// Whether that is so by now. An error: the shard has ended.
+    /// Undoes a merge with an unknown outcome by rewriting its target with only its own batches.
+    /// Returns whether no such merge remains. Fails only if the shard was closed or lost.
     pub(super) async fn settle(
         &self,
         left_alone: &mut LeftAlone,
@@ -116,7 +115,7 @@ impl Rewriter {
         }
         let outcome = async {
             let needed = self.needed(id).await?;
-            // Compaction waits for it, so it may take all there is.
+            // This blocks compaction, so it may use the whole disk reserve.
             self.check_room(bytes_of(&needed), u64::MAX).await?;
             self.replace_unsifted(id, &needed).await
         };
@@ -146,14 +145,14 @@ impl Rewriter {
         let mut sifters = Sifters::of(logs.map(|log| (log, Arc::clone(&fillers), None)));
         let mut pace = Pace::new(&self.env.clock, None);
         let logs = self.replace(run, &needed, &mut sifters, &mut pace).await?;
-        // It has their place: nothing may fail before the writer knows.
+        // The merged file is in place: no step may fail before the writer is notified.
         match run.split_first() {
             Some((into, others)) => self.tell(*into, others.to_vec(), logs).await,
             None => Ok(()),
         }
     }
 
-    /// Tells the writer what became of `into`. An error: the shard has ended.
+    /// Reports the merge's outcome to the writer. Fails only if the shard was closed or lost.
     async fn tell(
         &self,
         into: FileId,
@@ -171,7 +170,7 @@ impl Rewriter {
 }
 
 impl Writer {
-    /// Counts one more use of a closed file; not found if nobody needs it any more.
+    /// Takes a reference on a closed file. Replies `NotFound` if the file is already unreferenced.
     pub(super) fn keep_file(&mut self, id: FileId, reply: Reply<()>) {
         let outcome = match self.refs.get_mut(&id) {
             Some(uses) => {
@@ -183,8 +182,8 @@ impl Writer {
         answer(reply, outcome);
     }
 
-    /// Has the logs find their batches in a file that was joined with others, which go. Takes the
-    /// use away that [`Writer::keep_file`] counted.
+    /// Points the logs' indexes at the merged file, and deletes the files left unreferenced.
+    /// Releases the reference that [`Writer::keep_file`] took.
     pub(super) async fn joined(&mut self, joined: Joined, reply: Reply<()>) {
         let mut files = vec![joined.into];
         files.extend(&joined.from);

@@ -1,4 +1,5 @@
-//! What is done for a shard off the path of acknowledgements.
+//! A shard's background task for work that must not delay acknowledgements: syncing footers,
+//! deleting unused files and checkpointing the local index.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,35 +14,36 @@ use crate::ids::ShardId;
 use crate::runtime::Clock;
 use crate::volume::{VolumeError, VolumeFile};
 
-/// Jobs that may wait before the writer waits too.
+/// Capacity of the job queue. The writer waits when it is full.
 pub(crate) const JOBS_MAX: usize = 64;
-/// When files that could not be unlinked are tried again.
+/// Delay before failed deletions are retried.
 const RETRY: Duration = Duration::from_secs(5);
 
-/// One job.
+/// A job for the background task.
 #[derive(Debug)]
 pub(crate) enum Job {
     /// fdatasync a file whose footer was written.
     Sync(Arc<dyn VolumeFile>),
-    /// Unlink a file that nothing needs, once this other one is durable.
+    /// Delete an unreferenced file, after syncing the other file if one is given.
     Remove(FileId, Option<Arc<dyn VolumeFile>>),
     /// Write a checkpoint of the local index.
     Checkpoint(Changes),
 }
 
-/// A file that nothing needs.
+/// An unreferenced file that is waiting to be deleted.
 #[derive(Debug)]
 struct Needless {
     id: FileId,
-    /// Made durable before it goes.
+    /// Synced before the deletion, so that the change that freed this file is durable (`INV-S5`).
     behind: Option<Arc<dyn VolumeFile>>,
-    /// Its bytes, once it was forgotten.
+    /// The bytes that the deletion frees; set once the file is unregistered from [`Files`].
     freed: Option<u64>,
-    /// Whether it was said that it stays.
+    /// Whether a failed deletion has been logged.
     told: bool,
 }
 
-/// Does jobs in order until the writer is gone.
+/// Runs jobs in order until the channel closes. Sets `all` when the next index checkpoint must
+/// include every log.
 pub(crate) async fn run(
     files: Arc<Files>,
     clock: Arc<dyn Clock>,
@@ -69,7 +71,7 @@ pub(crate) async fn run(
         match job {
             Job::Sync(file) => {
                 if let Err(error) = file.sync_data().await {
-                    // The data before it is durable; without a footer the file is read instead.
+                    // The data is already durable; without a footer, recovery scans the file.
                     tracing::warn!(%error, "failed to sync a journal file footer");
                 }
             }
@@ -96,7 +98,7 @@ pub(crate) async fn run(
     }
 }
 
-/// Unlinks files that nothing needs; returns those that stay.
+/// Deletes the files, and returns those whose deletion failed.
 async fn remove_all(files: &Files, needless: Vec<Needless>) -> Vec<Needless> {
     let mut stay = Vec::new();
     for mut one in needless {
@@ -116,7 +118,7 @@ async fn remove_all(files: &Files, needless: Vec<Needless>) -> Vec<Needless> {
 }
 
 impl Needless {
-    /// Unlinks it; while it is being written anew, whoever does that asks again.
+    /// Deletes the file. If a rewrite is replacing it, the rewriter requests the deletion again.
     async fn remove(&mut self, files: &Files) -> Result<(), VolumeError> {
         if let Some(behind) = &self.behind {
             behind.sync_data().await?;
@@ -141,7 +143,7 @@ impl Needless {
     }
 }
 
-/// Changes the local index, or says what that costs.
+/// Updates the local index. A failure only slows the next recovery, so it is just logged.
 pub(crate) fn apply(index: &dyn IndexStore, changes: &[IndexChange]) {
     if let Err(error) = index.apply(changes) {
         tracing::warn!(

@@ -1,23 +1,22 @@
-//! Closed files that are not written anew: damaged ones for good, and for a while those with which
-//! it fails again and again. Each try reads and writes up to where it fails, and keeps others
-//! waiting.
+//! Tracks closed files that the rewriter skips: corrupt files permanently, and files whose rewrite
+//! keeps failing for a backoff period. Each failed attempt wastes I/O and delays other files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::file::FileId;
 
-/// How long a file is left alone after its second failure; twice as long after each further one.
+/// Backoff after a file's second failure. It doubles with each further one, up to `WAIT_MAX`.
 const WAIT_MIN: Duration = Duration::from_secs(5);
 const WAIT_MAX: Duration = Duration::from_mins(5);
 
-/// The files of one shard that are left alone.
+/// The files of one shard that are corrupt or in backoff.
 #[derive(Debug, Default)]
 pub(super) struct LeftAlone {
     damaged: BTreeSet<FileId>,
-    /// How long each waits after its next failure.
+    /// The backoff to apply after each file's next failure.
     waits: BTreeMap<FileId, Duration>,
-    /// Until when those wait that do, by the monotonic clock.
+    /// When each current backoff ends, on the monotonic clock.
     until: BTreeMap<FileId, Duration>,
 }
 
@@ -36,7 +35,7 @@ impl LeftAlone {
         *wait = (*wait * 2).clamp(WAIT_MIN, WAIT_MAX);
     }
 
-    /// Ends the waits that are over, and forgets files that are gone; whether any still waits.
+    /// Clears expired backoffs and forgets deleted files. Returns whether any backoff remains.
     pub(super) fn wake(&mut self, now: Duration, is_there: impl Fn(FileId) -> bool) -> bool {
         self.waits.retain(|id, _| is_there(*id));
         self.until.retain(|_, until| *until > now);

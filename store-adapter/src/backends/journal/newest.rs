@@ -1,9 +1,9 @@
-//! The witness of a shard's newest file: `newest.json`.
+//! `newest.json`, which names a shard's newest journal file so that recovery can detect its loss.
 //!
-//! What older files held is in the checkpoint with which the next one begins, so a file of those
-//! that is gone shows as a hole. The newest one has nothing behind it: without a witness its loss
-//! would look like a log that ended earlier. Its name is durable before the first frame in it is
-//! acknowledged; one replace for each file, none for a round.
+//! A missing older file shows as an offset gap, because the next file's checkpoint records the
+//! logs' offsets. The newest file has no successor, so its loss would just look like shorter logs.
+//! Its name is durable before any write to it is acknowledged. This costs one file replacement per
+//! journal file, and nothing per group commit.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::volume::owned::{Claim, OwnedError};
 use crate::volume::sum::{check_sum, with_sum};
 use crate::volume::{Volume, VolumePath};
 
-/// Largest `newest.json` that is read, bytes.
+/// Maximum size of `newest.json` on read, in bytes.
 const LEN_MAX: u64 = 4096;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -33,7 +33,7 @@ fn newest_path(shard: ShardId) -> VolumePath {
     shard_dir(shard).join("newest.json")
 }
 
-/// Names `id` as the newest file, which is durable by now; durable itself when it returns.
+/// Durably records `id` as the newest file. That file must already be durable.
 pub(crate) async fn witness(claim: &Claim, id: FileId) -> Result<(), OwnedError> {
     let path = newest_path(id.shard);
     let file = id.name();
@@ -44,10 +44,11 @@ pub(crate) async fn witness(claim: &Claim, id: FileId) -> Result<(), OwnedError>
     claim.replace(&path, with_sum(&json)).await
 }
 
-/// Refuses the shard if its newest file is known to have been begun, and is not there any more or
-/// holds nothing. Which logs had batches in it is not known. `base` is the newest file that begins
-/// with a whole checkpoint: with one behind the file, holes show what is missing. Which file it is,
-/// if that is known.
+/// Returns the file that `newest.json` names, if any. Rejects the whole shard if that file is
+/// missing or empty, because it is unknown which logs had batches in it.
+///
+/// `base` is the file where replay starts. If it is later than the named file, the shard is
+/// accepted: its checkpoint reveals lost batches as offset gaps.
 pub(crate) async fn refuse_missing(
     claim: &Claim,
     shard: ShardId,
@@ -59,7 +60,7 @@ pub(crate) async fn refuse_missing(
     judge(bytes, shard, sources, base).await
 }
 
-/// The same for who only reads.
+/// Like [`refuse_missing`], for a read-only caller that has no claim.
 pub(crate) async fn refuse_missing_of(
     volume: &Arc<dyn Volume>,
     shard: ShardId,
@@ -81,7 +82,7 @@ async fn judge(
 ) -> Result<Option<FileId>, StoreError> {
     let target = newest_path(shard);
     let Some(bytes) = bytes else {
-        // A shard of an older version.
+        // Older versions did not write this file.
         return Ok(None);
     };
     let corrupt = |why: String| StoreError::Corrupt {

@@ -1,9 +1,9 @@
-//! An open journal file, and what is known to be right in it since a moment ago.
+//! An open journal file, with a *mark* for each large frame that was recently verified.
 //!
-//! A batch that is only passed on need not be read while it is marked: it was written whole, or
-//! read and checked, and can't change under the open file, for a place is written once, and another
-//! content of the file's name is another file. What the disk makes of it is looked at when the mark
-//! is old (docs/decisions/0015).
+//! A marked batch can be sent straight from the file without being read (zero-copy). It was written
+//! in full, or read and CRC-checked, and cannot change under the open handle: each position is
+//! written once, and a rewrite creates a new file. Marks expire after a minute, so the next read
+//! detects disk corruption (`INV-S4`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,39 +16,39 @@ use super::frame::{FRAME_HEADER_BYTES, FRAME_HEADER_LEN, Frame, Kind};
 use crate::ids::LogId;
 use crate::volume::{FileRange, VolumeFile};
 
-/// Least bytes of a batch that is passed on by its place: to read and copy fewer costs no more than
-/// the call that sends them.
+/// Minimum batch size for zero-copy, in bytes. Reading and copying a smaller batch costs no more
+/// than the system call that would send it.
 pub(crate) const PASSED_MIN: usize = 32 * 1024;
-/// Least bytes of batches one behind the other that are passed on by their places: fewer are read
-/// in less time than it takes to have a thread send them.
+/// Minimum total size of consecutive batches for zero-copy, in bytes. Reading less is faster than
+/// handing the send to another thread.
 pub(crate) const RUN_MIN: usize = 256 * 1024;
-/// How long a batch is not looked at again.
+/// How long a mark stays valid.
 const TRUSTED: Duration = Duration::from_mins(1);
-/// Marks of one file, some 80 bytes each; with one more all are forgotten.
+/// Maximum marks per file, at about 80 bytes each. One more clears them all.
 const MARKS_MAX: usize = 4096;
 
-/// An open file. The marks go when it is closed.
+/// An open file. Its marks are dropped when it is closed.
 #[derive(Debug)]
 pub(crate) struct Opened {
     pub(crate) file: Arc<dyn VolumeFile>,
-    /// By position of the frame.
+    /// Keyed by frame position.
     marks: Mutex<BTreeMap<u64, Mark>>,
 }
 
-/// That a frame is right.
+/// A record that a frame was verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Mark {
     pub(crate) log: LogId,
     pub(crate) base: i64,
     pub(crate) last: i64,
-    /// Bytes of the frame.
+    /// Frame length in bytes.
     pub(crate) len: u32,
-    /// Since when, at the latest.
+    /// When the frame was known to be valid.
     pub(crate) at: Duration,
 }
 
 impl Mark {
-    /// Of a frame that is right at `at`; `None` if its batch is too small to be passed on by place.
+    /// The mark for a frame verified at `at`; `None` unless it is a batch that suits zero-copy.
     pub(crate) fn of(frame: &Frame, at: Duration) -> Option<Self> {
         let large = frame.kind == Kind::Append && frame.payload_len as usize >= PASSED_MIN;
         large.then(|| Self {
@@ -67,7 +67,7 @@ impl Opened {
         Self { file, marks }
     }
 
-    /// Notes frames that are right, with their positions.
+    /// Records verified frames by position. Does nothing if the file does not support zero-copy.
     pub(crate) fn mark(&self, right: impl IntoIterator<Item = (u64, Mark)>) {
         let mut right = right.into_iter().peekable();
         if right.peek().is_none() || self.file.range(0, 0).is_none() {
@@ -82,12 +82,12 @@ impl Opened {
         }
     }
 
-    /// Forgets all marks: what was written may not be as it was written.
+    /// Clears all marks after a failed write or sync, which leaves the file's content uncertain.
     pub(crate) fn distrust(&self) {
         self.marks.lock().clear();
     }
 
-    /// The batch of `log` that is all of an extent, if it was right lately before `now`.
+    /// The file range of the batch, if `extent` is exactly one frame of `log` with a valid mark.
     pub(crate) fn trusted(&self, log: LogId, extent: &Extent, now: Duration) -> Option<FileRange> {
         if (extent.span as usize) < PASSED_MIN {
             return None;

@@ -1,9 +1,12 @@
-//! Opens a shard: claim it, find what its journal holds, make that durable, seal it.
+//! Shard recovery: claims the shard, replays its journal, syncs the files and seals them. A file's
+//! seal is its final length, recorded in `seals.json`.
 //!
-//! Order matters. The shard is claimed before a file of the journal is opened, so that whatever an
-//! older owner still writes comes after its claim was taken and is refused by its own check. The
-//! own file is created before the directory is listed, so that the listing is fresh. What was read
-//! is made durable before it is sealed, and sealed before anything is published.
+//! Order matters:
+//!
+//! - The shard is claimed before the journal is replayed, so any later write by the previous owner
+//!   fails that owner's ownership check and is never acknowledged.
+//! - The new active file is created before the directory is listed, so that the listing is fresh.
+//! - Recovered data is synced before it is sealed, and sealed before any offset is exposed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,75 +27,75 @@ use crate::volume::owned::{Area, Claim, OwnedFiles, PresentOwner};
 use crate::volume::sum::{check_sum, with_sum};
 use crate::volume::{Volume, VolumeError, VolumeFile};
 
-/// Largest `seals.json` that is written or read, bytes: some million files.
+/// Maximum size of `seals.json` in bytes, on read and on write. Enough for over a million files.
 pub(crate) const SEALS_MAX: u64 = 64 << 20;
-/// How many names are tried for the own file.
+/// Number of file names to try when creating the new active file.
 const CREATE_TRIES: u64 = 1000;
 
-/// What is to be opened, and by whom.
+/// Parameters for opening a shard.
 #[derive(Debug)]
 pub(crate) struct Request<'a> {
-    /// The files of the store.
+    /// The store's journal files.
     pub(crate) files: &'a Arc<Files>,
-    /// The owned-file primitive.
+    /// Claims the shard, which fences earlier owners.
     pub(crate) owned: &'a OwnedFiles,
-    /// Who opens.
+    /// The broker that opens the shard.
     pub(crate) broker: BrokerId,
-    /// The shard.
+    /// The shard to open.
     pub(crate) shard: ShardId,
-    /// Under which epoch.
+    /// The owner epoch to claim it with.
     pub(crate) owner: OwnerEpoch,
-    /// Data lengths of files of this process whose sync failed.
+    /// Committed data length of each file in which this process had a failed group commit.
     pub(crate) known: &'a BTreeMap<FileId, u64>,
-    /// When commits to the own file will be acknowledged.
+    /// The flush policy, which is recorded in the new active file's header.
     pub(crate) flush: FlushPolicy,
 }
 
-/// The file that is being written.
+/// The active journal file, to which the writer appends.
 #[derive(Debug)]
 pub(crate) struct Current {
-    /// Which.
+    /// The file's ID.
     pub(crate) id: FileId,
     /// Open for writing.
     pub(crate) file: Arc<dyn VolumeFile>,
-    /// Behind the checkpoint that it begins with.
+    /// End position of the checkpoints at the start of the file.
     pub(crate) began: u64,
-    /// Where the next round goes.
+    /// Position of the next group commit.
     pub(crate) position: u64,
-    /// Lsn of position 0.
+    /// Log sequence number (LSN) of position 0.
     pub(crate) first_lsn: u64,
-    /// Bytes of space that are reserved.
+    /// Preallocated bytes.
     pub(crate) allocated: u64,
-    /// The commit frame of the last round.
+    /// The commit frame of the last group commit.
     pub(crate) anchor: Anchor,
 }
 
 impl Current {
-    /// Bytes of its rounds.
+    /// Bytes written after the initial checkpoints.
     pub(crate) fn written(&self) -> u64 {
         self.position.saturating_sub(self.began)
     }
 }
 
-/// An open shard.
+/// The state of a recovered shard.
 #[derive(Debug)]
 pub(crate) struct Opened {
-    /// The claim.
+    /// This broker's claim on the shard.
     pub(crate) claim: Arc<Claim>,
-    /// The catalogue.
+    /// The catalog: the shard's logs and their offsets.
     pub(crate) table: Table,
-    /// Where the logs' batches lie.
+    /// The location of each log's batches.
     pub(crate) indexes: BTreeMap<LogId, LogIndex>,
-    /// The own file.
+    /// The new active file.
     pub(crate) current: Current,
-    /// How many logs need each closed file.
+    /// Number of logs that reference each closed file.
     pub(crate) refs: BTreeMap<FileId, usize>,
-    /// Files that nothing needs.
+    /// Unreferenced files, to be deleted.
     pub(crate) dead: Vec<FileId>,
     /// Earlier files of this epoch without a footer. They may lack a seal while a log is corrupt,
-    /// so the header of the next file is kept.
+    /// so the next file, whose header records their length, must be kept.
     pub(crate) unsure: BTreeSet<FileId>,
-    /// What to report.
+    /// The corruption and torn writes that recovery found.
     pub(crate) info: ShardInfo,
 }
 
@@ -116,7 +119,7 @@ pub(crate) async fn open(request: &Request<'_>) -> Result<Opened, StoreError> {
     let (id, file) = create_own(volume, request.shard, request.owner).await?;
     match recover(request, claim, id, &file).await {
         Ok(opened) => {
-            // From here on the file stays, whatever becomes of this: it may be known.
+            // Keep the file even if this step fails: `newest.json` may already name it.
             let witnessed = newest::witness(&opened.claim, id).await;
             witnessed.map_err(|error| owned_error(&error))?;
             Ok(opened)
@@ -131,7 +134,7 @@ pub(crate) async fn open(request: &Request<'_>) -> Result<Opened, StoreError> {
     }
 }
 
-/// Refuses a shard whose newest file was written by a newer version, before anything is claimed.
+/// Rejects a shard whose newest file has a newer format version. Runs before the claim.
 async fn refuse_newer(volume: &Arc<dyn Volume>, shard: ShardId) -> Result<(), StoreError> {
     let Some(id) = list(volume, shard).await?.pop() else {
         return Ok(());
@@ -264,7 +267,7 @@ async fn recover(
     })
 }
 
-/// What is to be said of what was found.
+/// Marks the corrupt files, and summarizes the corrupt logs and dropped tail bytes.
 fn report(request: &Request<'_>, table: &Table, reads: &[Read]) -> ShardInfo {
     for read in reads.iter().filter(|read| read.damaged) {
         request.files.damaged(read.id);
@@ -278,7 +281,7 @@ fn report(request: &Request<'_>, table: &Table, reads: &[Read]) -> ShardInfo {
     }
 }
 
-/// Where the lengths of files of lower epochs are.
+/// Path of `seals.json`, which records the final lengths of files from earlier epochs.
 pub(crate) fn seals_path(shard: ShardId) -> crate::volume::VolumePath {
     shard_dir(shard).join("seals.json")
 }
@@ -292,7 +295,7 @@ async fn read_seals(claim: &Claim, shard: ShardId) -> Result<BTreeMap<String, u6
     decode_seals(shard, &bytes)
 }
 
-/// The content of `seals.json`.
+/// Verifies and parses `seals.json` into file lengths by file name.
 pub(crate) fn decode_seals(
     shard: ShardId,
     bytes: &[u8],
@@ -326,7 +329,7 @@ async fn write_seals(
     replaced.map_err(|error| owned_error(&error))
 }
 
-/// The local checkpoint.
+/// Loads the local index's checkpoint, if there is a usable one.
 fn load_hint(request: &Request<'_>) -> Option<Hint> {
     let hint = index::load(&**request.files.local(), request.shard);
     hint.unwrap_or_else(|error| {
@@ -335,11 +338,11 @@ fn load_hint(request: &Request<'_>) -> Option<Hint> {
     })
 }
 
-/// Makes durable what was read of files that nobody sealed.
+/// Syncs the recovered data of unsealed files, and their directory (`INV-S2`).
 ///
-/// The last round is written again, the same bytes: if its fdatasync failed, the page cache holds
-/// it as clean, and an fdatasync alone would not write it. The rounds before it were synced, or
-/// the file would have been left.
+/// The last group commit is first rewritten with the same bytes: if its fdatasync failed, its pages
+/// are marked clean and another fdatasync alone would not write them. Earlier group commits were
+/// synced, because the writer abandons a file after a failed sync.
 async fn make_durable(
     volume: &Arc<dyn Volume>,
     shard: ShardId,
@@ -370,8 +373,8 @@ async fn make_durable(
     work.await.map_err(|error| volume_error(&error))
 }
 
-/// Leaves every log its places of those that were found, and marks the logs damaged of which
-/// something is missing. Says how many logs need each file.
+/// Keeps only each log's live segments in `indexes`, and marks logs with an offset gap as corrupt.
+/// Returns the number of logs that reference each file.
 pub(crate) fn index_logs(
     shard: ShardId,
     table: &mut Table,
@@ -410,7 +413,7 @@ pub(crate) fn index_logs(
     refs
 }
 
-/// Writes header and checkpoint of the own file and makes it findable.
+/// Initializes the new active file, continuing the LSNs of the recovered files.
 async fn begin_own(
     request: &Request<'_>,
     own: FileId,
@@ -431,12 +434,11 @@ async fn begin_own(
     begun.map_err(|error| volume_error(&error))
 }
 
-/// Writes the header and the checkpoint rounds of a new file; durable, with its name, when it
-/// returns.
+/// Writes the header and checkpoints of a new file, and syncs the file and its directory.
 ///
-/// Two rounds, as one flipped bit may not take the catalogue away: files before this one that were
-/// written anew have none. The first is synced before the second is written, so one that is not
-/// right before a second that is was once durable.
+/// The checkpoint is written twice so that one flipped bit cannot destroy the catalog, which
+/// earlier files no longer hold once they are rewritten. The first copy is synced before the second
+/// is written, so an invalid copy followed by a valid one is corruption, not a torn write.
 pub(crate) async fn begin_file(
     volume: &Arc<dyn Volume>,
     file: &Arc<dyn VolumeFile>,

@@ -1,10 +1,10 @@
-//! Gives space back: writes a closed journal file anew without what nobody needs any more.
+//! Reclaims disk space by rewriting closed journal files with only their live batches.
 //!
-//! A file goes when no log needs it. One that a few logs still need is written anew with their
-//! batches alone, once less than half of it is needed, and takes the old one's place by the
-//! owned-file primitive: whole and durable, under the same name, by one rename. So the order of
-//! files and offsets stays, a crash leaves the one or the other, and a fenced owner changes
-//! nothing. In the background, one file at a time, for half of the time at most.
+//! A file that no log references is simply deleted. Any other file is rewritten once less than half
+//! of it is live. The complete, synced copy replaces it in one rename under the shard's claim. File
+//! and offset order is therefore preserved, a crash leaves either the old or the new file, and a
+//! fenced owner changes nothing. Rewrites run in the background, one file at a time, for at most
+//! half of the time.
 //!
 //! Compaction rewrites files the same way, filtering the batches of some logs (`sift.rs`). It
 //! pauses only to keep to its byte limit.
@@ -34,14 +34,14 @@ use crate::runtime::{Env, Pace};
 use crate::volume::VolumeError;
 use crate::volume::owned::{Claim, Draft, OwnedError};
 
-/// How long freed bytes gather before files are looked at.
+/// Delay before a pass, so that one pass handles several trims and deletions.
 const GATHER: Duration = Duration::from_millis(200);
-/// When it is tried again after an error.
+/// Delay before a retry after an error.
 const RETRY: Duration = Duration::from_secs(5);
-/// Bytes after which a round of a file that is written anew ends with its window.
+/// Buffered bytes at which a rewrite writes a group commit, checked after each read window.
 const ROUND_BYTES: usize = 1 << 20;
 
-/// Gives the space of one shard back.
+/// The background task that rewrites, compacts and merges the files of one shard.
 #[derive(Debug)]
 pub(crate) struct Rewriter {
     pub(crate) env: Env,
@@ -54,23 +54,23 @@ pub(crate) struct Rewriter {
     pub(crate) keeper: mpsc::Sender<Job>,
 }
 
-/// Why a file was not written anew.
+/// Why a rewrite failed or was skipped.
 #[derive(Debug)]
 pub(super) enum Failed {
-    /// This file is not as its index says: left alone for good.
+    /// This file does not match its index. It is not rewritten again.
     Damaged(FileId),
-    /// The shard is closed, or another owner's.
+    /// The shard was closed or has a new owner.
     Ended,
-    /// More of it is needed than was thought.
+    /// More of the file is live than estimated.
     NotWorth,
-    /// One of its logs is not to be sifted any more.
+    /// Compaction of one of the file's logs was cancelled or fenced.
     Withdrawn,
-    /// There is no room for what is kept of it beside the old one.
+    /// There is not enough free space for the copy.
     NoRoom,
-    /// Nothing happened, and it may go better later.
+    /// An I/O step failed and nothing changed. A retry may succeed.
     Step(VolumeError),
-    /// It may have taken the old one's place. Readers go on with the old one, which is as good, and
-    /// the next one that takes the place settles it.
+    /// The copy may or may not have replaced the file. Readers keep using the old file, which is
+    /// still valid, until a later rewrite succeeds.
     Unsure(VolumeError),
 }
 
@@ -96,7 +96,7 @@ impl From<OwnedError> for Failed {
 }
 
 impl Rewriter {
-    /// Works until the writer has ended.
+    /// Runs until the shard's writer stops.
     pub(crate) async fn run(self) {
         self.work().await;
         self.shard.rewrites.close();
@@ -126,8 +126,8 @@ impl Rewriter {
         }
     }
 
-    /// Does what there is to do; whether some of it may go better later. An error: the shard has
-    /// ended.
+    /// Runs one pass of compaction, space reclamation and merging. Returns whether a retry is
+    /// needed. Fails only if the shard was closed or lost.
     async fn look(
         &self,
         left_alone: &mut LeftAlone,
@@ -140,7 +140,7 @@ impl Rewriter {
             self.shard
                 .rewrites
                 .refuse("the outcome of a journal file merge is still unknown");
-            // What is trimmed or deleted stays so, whichever file comes back.
+            // Reclaiming is still safe: trims and deletions hold whichever file survives a crash.
             self.give_back(left_alone).await?;
             return Ok(true);
         }
@@ -149,18 +149,18 @@ impl Rewriter {
         Ok(again | self.join(left_alone, unsettled).await?)
     }
 
-    /// Writes files anew of which little is needed; whether some may go better later. An error: the
-    /// shard has ended.
+    /// Rewrites the files that are mostly garbage. Returns whether a retry is needed. Fails only if
+    /// the shard was closed or lost.
     pub(super) async fn give_back(&self, left_alone: &mut LeftAlone) -> Result<bool, Failed> {
         let mut again = false;
-        // Files that this pass is done with, whatever came of it.
+        // Each file is tried at most once per pass.
         let mut passed = Vec::new();
         while let Some((id, closed)) = self.pick(left_alone, &passed) {
             passed.push(id);
             match self.rewrite(id, closed.len).await {
                 Ok(()) | Err(Failed::NotWorth) => {}
                 Err(Failed::Ended) => return Err(Failed::Ended),
-                // It is gone: nobody needs it any more.
+                // The file became unreferenced and was deleted during the rewrite.
                 Err(Failed::Step(_)) if !self.files.has(id) => {}
                 Err(failed) => again |= self.note(id, failed, left_alone),
             }
@@ -168,7 +168,7 @@ impl Rewriter {
         Ok(again)
     }
 
-    /// Says why a file was not written anew; whether it may go better later.
+    /// Logs and records a failed rewrite. Returns whether a retry may succeed.
     pub(super) fn note(&self, id: FileId, failed: Failed, left_alone: &mut LeftAlone) -> bool {
         let path = path(id);
         match failed {
@@ -195,7 +195,7 @@ impl Rewriter {
             }
             Failed::Step(error) => {
                 tracing::warn!(%path, %error, "failed to rewrite a journal file");
-                // Room may be there any moment.
+                // No backoff for a full volume: space may be freed at any moment.
                 if !matches!(error, VolumeError::NoSpace { .. }) {
                     left_alone.failed(id, self.env.clock.monotonic());
                 }
@@ -213,7 +213,7 @@ impl Rewriter {
         self.replace_unsifted(id, &needed).await
     }
 
-    /// Whether there is room for `kept` bytes that are to take the place of `len`.
+    /// Checks that there is free space for a copy of `kept` bytes that replaces `len` bytes.
     pub(super) async fn check_room(&self, kept: u64, len: u64) -> Result<(), Failed> {
         let Ok(space) = self.files.volume().space().await else {
             return Ok(());
@@ -226,7 +226,7 @@ impl Rewriter {
         fits.then_some(()).ok_or(Failed::NoRoom)
     }
 
-    /// Writes a file anew with all that is needed of it.
+    /// Rewrites a file with all of its live batches, without a compaction filter.
     pub(super) async fn replace_unsifted(
         &self,
         id: FileId,
@@ -237,8 +237,8 @@ impl Rewriter {
         Ok(())
     }
 
-    /// Writes the first of `files`, which follow one another, anew with what is needed of all of
-    /// them, as far as the sieves leave it. What each log has in it then.
+    /// Replaces the first of the consecutive `files` with the live batches of all of them, filtered
+    /// by `sifters`. Returns each log's segment in the new file.
     pub(super) async fn replace(
         &self,
         files: &[FileId],
@@ -257,7 +257,7 @@ impl Rewriter {
         }
     }
 
-    /// The header of the first of `files`, if it answers for the lsns of all of them.
+    /// Builds the new file's header: that of the first file, extended to the LSN range of all.
     async fn header_over(&self, files: &[FileId]) -> Result<FileHeader, Failed> {
         let (Some(first), Some(last)) = (files.first(), files.last()) else {
             return Err(Failed::NotWorth);
@@ -281,7 +281,8 @@ impl Rewriter {
         FileHeader::decode(id, &bytes).map_err(|_| Failed::Damaged(id))
     }
 
-    /// What of `id` the logs need. What they do not need, they will not after a crash either.
+    /// Returns each log's live extents in `id`. The trims and deletions that made the rest obsolete
+    /// are durable on return (`INV-S5`).
     pub(super) async fn needed(&self, id: FileId) -> Result<Vec<Needed>, Failed> {
         let index = self.files.index(id).await?;
         let mut all = Vec::new();
@@ -299,14 +300,14 @@ impl Rewriter {
             });
         }
         if self.config.flush == FlushPolicy::Os {
-            // A trim that a power cut takes back must not miss what it trimmed.
+            // Otherwise a power cut could undo a trim whose batches the rewrite has dropped.
             let current = Arc::clone(&self.garbage.current.lock());
             current.sync_data().await?;
         }
         Ok(all)
     }
 
-    /// What the logs know of a file that was written anew: its real bytes, which were an estimate.
+    /// Replaces the logs' estimated segment sizes with the actual sizes in the rewritten file.
     fn summarise(&self, logs: &[(LogId, Segment)]) {
         for &(log, now) in logs {
             let Some(log) = self.registry.get(log) else {
@@ -318,12 +319,12 @@ impl Rewriter {
 
     fn has(&self, log: &Log, id: FileId) -> bool {
         let index = log.index.read();
-        // One that is being sealed may still be the active file of some logs.
+        // During a roll, the closed file may still be the active file of some logs.
         let sealed = index.has(id);
         log.shard.id == self.shard.id && (sealed || index.active_file == Some(id))
     }
 
-    /// Writes what is needed to `draft`, as it comes.
+    /// Streams the live batches to `draft`, followed by the footer.
     async fn fill(
         &self,
         header: FileHeader,
@@ -355,7 +356,7 @@ impl Rewriter {
         Ok((closed, out.index))
     }
 
-    /// Writes one round, and lets others use the disk.
+    /// Writes and syncs one group commit, then throttles.
     async fn write(&self, out: &mut Output, draft: &Draft, pace: &mut Pace) -> Result<(), Failed> {
         let (position, bytes) = out.close();
         let counters = &self.config.counters;
@@ -368,7 +369,7 @@ impl Rewriter {
         self.rest(pace, len).await
     }
 
-    /// Hands what the sieves leave of the next window to `out`; whether there was one.
+    /// Filters the next read window into `out`. Returns `false` if no window is left.
     pub(super) async fn copy(
         &self,
         windows: &mut Windows<'_>,
@@ -386,13 +387,13 @@ impl Rewriter {
         Ok(true)
     }
 
-    /// Rests behind `bytes`, if it is time. No limit of bytes keeps a full volume waiting.
+    /// Throttles after `bytes` of I/O. The byte limit is ignored while the volume is full.
     async fn rest(&self, pace: &mut Pace, bytes: u64) -> Result<(), Failed> {
         let counted = if self.is_full() { 0 } else { bytes };
         self.unless_ended(pace.after(counted)).await
     }
 
-    /// Waits for `step`, unless the shard ends before.
+    /// Waits for `step`, unless the shard closes first.
     async fn unless_ended<T>(&self, step: impl Future<Output = T>) -> Result<T, Failed> {
         tokio::select! {
             biased;
@@ -416,7 +417,7 @@ impl Rewriter {
             return Err(error.into());
         }
         let before = self.files.closed_len(id);
-        // The logs of a shard that closes are forgotten: nothing seems to be needed of it.
+        // A closing shard unregisters its logs, so the copy may have omitted live batches.
         if self.garbage.ended.is_cancelled() {
             self.files.kept(id);
             self.claim.abandon(draft).await;
@@ -434,7 +435,8 @@ impl Rewriter {
                 let logs = index.logs.iter();
                 let logs = logs.filter_map(|(log, all)| Some((*log, Segment::of(id, all)?)));
                 let logs: Vec<_> = logs.collect();
-                // The writer does it where others go, which count their logs.
+                // After a merge the writer updates the segments, because it holds the file
+                // refcounts.
                 if others.is_empty() {
                     self.summarise(&logs);
                 }
@@ -445,12 +447,12 @@ impl Rewriter {
                 self.remove_if(doomed, id).await;
                 Ok(logs)
             }
-            // Readers hold the old one, in its place or not.
+            // Readers keep their handle to the old file, whether or not it was replaced.
             Err(OwnedError::MaybeApplied(error)) => {
                 self.remove_if(self.files.unsure(id), id).await;
                 Err(Failed::Unsure(error))
             }
-            // Whoever owns it now cleans up.
+            // The new owner cleans up.
             Err(OwnedError::Stale) => {
                 self.files.kept(id);
                 Err(Failed::Ended)
@@ -462,7 +464,7 @@ impl Rewriter {
         }
     }
 
-    /// Removes a file that was to go while it was written anew.
+    /// Requests the deletion of a file that became unreferenced (`doomed`) during its rewrite.
     async fn remove_if(&self, doomed: bool, id: FileId) {
         if doomed && self.keeper.send(Job::Remove(id, None)).await.is_err() {
             tracing::debug!("cleanup task has stopped; the shard's next owner will clean up");

@@ -1,12 +1,14 @@
-//! Reads a journal file round by round, and tells a torn tail from damage.
+//! Reads a journal file one group commit (a *round*) at a time, and distinguishes a torn tail from
+//! corruption.
 //!
-//! A file whose data length is known (a seal, the next file of the epoch) holds nothing but whole
-//! rounds: whatever is not right there is damage. At the end of a file whose length is not known,
-//! frames that are not right are a torn tail, unless a commit frame of a *later* round lies behind
-//! them: rounds are synced one after the other, so then everything before it was once durable. In a
-//! file of which that is not so (`flush.policy=os`) it holds of the checkpoints that begin it:
-//! a round behind them that is not right begins what a power cut has taken back.
-//! In a damaged round every frame that can be found is still read; what a log lost shows as a hole.
+//! - If the data length is known, from a seal or the next file's header, the file holds only
+//!   complete group commits, so any invalid frame is corruption.
+//! - Otherwise invalid frames are a torn tail, unless the commit frame of a *later* group commit
+//!   follows. Group commits are synced in order, so everything before that one was once durable.
+//! - With `flush.policy=os`, only the initial checkpoints are synced in order. After them, the
+//!   first invalid group commit marks the start of the data lost in a power cut.
+//!
+//! Valid frames are still salvaged from a corrupt group commit. Lost batches show as offset gaps.
 
 use bytes::Bytes;
 
@@ -18,46 +20,46 @@ use super::payload::Round;
 use crate::ids::LogId;
 use crate::volume::{VolumeError, VolumeFile};
 
-/// How often a file says the catalogue where it begins. Those of earlier versions say it once.
+/// Copies of the catalog at the start of a file. Files from earlier versions have one.
 pub(crate) const CHECKPOINTS: usize = 2;
-/// Bytes read at once.
+/// Size of the read buffer in bytes.
 const WINDOW: usize = 1 << 20;
-/// Bytes of the commit frame of a catalogue.
+/// Size in bytes of the commit frame that ends a checkpoint.
 const CATALOGUE_END: u64 = FRAME_HEADER_LEN as u64 + 4;
 
-/// A frame and where it lies.
+/// A valid frame and its position.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Found {
-    /// Where it starts.
+    /// Start position in the file.
     pub(crate) position: u64,
-    /// Its header.
+    /// The frame header.
     pub(crate) frame: Frame,
-    /// Its payload; empty for a batch, unless the scanner keeps those.
+    /// The payload. Empty for a batch, except with [`Scanner::keeping_batches`].
     pub(crate) payload: Bytes,
 }
 
-/// A round as it was read.
+/// A group commit read from a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct FoundRound {
-    /// Where it starts.
+    /// Start position in the file.
     pub(crate) start: u64,
-    /// The frames that are right, in order.
+    /// The valid frames, in order.
     pub(crate) frames: Vec<Found>,
-    /// Appends whose header is right and whose batch is not.
+    /// Append frames with a valid header and a corrupt batch.
     pub(crate) bad_batches: Vec<Frame>,
-    /// Ends of the round's logs; `None` when the commit frame is lost.
+    /// End offsets of the logs it wrote to; `None` if the commit frame is lost.
     pub(crate) ends: Option<Vec<(LogId, i64)>>,
-    /// Where damage starts, if there is some.
+    /// Position of the first corrupt frame, if any.
     pub(crate) damaged_at: Option<u64>,
 }
 
 impl FoundRound {
-    /// Whether it is a whole catalogue, and undamaged.
+    /// Whether this is a complete, intact checkpoint.
     pub(crate) fn is_checkpoint(&self) -> bool {
         self.has_catalogue() && self.damaged_at.is_none()
     }
 
-    /// Whether its frames are those of a whole catalogue.
+    /// Whether the frames form a complete catalog.
     fn has_catalogue(&self) -> bool {
         let frames = self.frames.iter().map(|found| &found.frame);
         let whole = frames
@@ -67,7 +69,7 @@ impl FoundRound {
         whole && frames.last().is_some_and(|frame| frame.last_delta == 0)
     }
 
-    /// Whether nothing else can be found in it than what belongs to a catalogue.
+    /// Whether only checkpoint frames were found.
     pub(crate) fn holds_checkpoints_only(&self) -> bool {
         let mut kinds = self.frames.iter().map(|found| found.frame.kind);
         self.bad_batches.is_empty() && kinds.all(|kind| kind == Kind::Checkpoint)
@@ -78,20 +80,20 @@ impl FoundRound {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(clippy::struct_field_names, reason = "where the data ends is its name")]
 pub(crate) struct End {
-    /// Behind the last round that counts.
+    /// End position of the last accepted group commit.
     pub(crate) data_end: u64,
-    /// Where the last round that counts starts; `data_end` when there is none.
+    /// Start position of the last accepted group commit; `data_end` if there is none.
     pub(crate) last_round: u64,
-    /// Bytes of a torn tail.
+    /// Size of the torn tail in bytes.
     pub(crate) torn_bytes: u64,
-    /// Whether whole rounds are in it: what was acknowledged without a sync is lost.
+    /// Whether the tail has later group commits, so acknowledged but unsynced writes were lost.
     pub(crate) lost: bool,
-    /// The commit frame of the last round, unless that is lost.
+    /// The commit frame of the last group commit, unless that frame is lost.
     pub(crate) anchor: Option<Anchor>,
 }
 
 impl End {
-    /// Says what is lost of the file at `path`.
+    /// Logs the lost writes or torn tail of the file at `path`, if any.
     pub(crate) fn tell(&self, path: &str) {
         if self.lost {
             let (at, bytes) = (self.data_end, self.torn_bytes);
@@ -105,12 +107,12 @@ impl End {
     }
 }
 
-/// One step of reading.
+/// The result of [`Scanner::next`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// A round.
+    /// A group commit.
     Round(FoundRound),
-    /// Nothing more.
+    /// The end of the data.
     End(End),
 }
 
@@ -123,11 +125,11 @@ pub(crate) struct Scanner<'a> {
     limit: u64,
     /// Whether `limit` is the file's data length, not just its size.
     exact: bool,
-    /// Whether batches are kept: they are slices of what was read at once.
+    /// Whether to return batch payloads, as slices of the read buffer.
     keeps: bool,
-    /// Whether rounds behind the checkpoints were not durable one before the other.
+    /// Whether group commits after the checkpoints were written without a sync between them.
     unsynced: bool,
-    /// Rounds that were read.
+    /// Number of group commits read so far.
     rounds: usize,
     position: u64,
     last_round: u64,
@@ -137,12 +139,12 @@ pub(crate) struct Scanner<'a> {
 }
 
 impl<'a> Scanner<'a> {
-    /// Reads `file` from its first frame up to `limit`; `exact` says that the data ends there.
+    /// Reads `file` from its first frame up to `limit`. `exact` means that the data ends there.
     pub(crate) fn new(file: &'a dyn VolumeFile, seed: Seed, limit: u64, exact: bool) -> Self {
         Self::from(file, seed, FILE_HEADER_LEN as u64, limit, exact)
     }
 
-    /// The same, with the batches.
+    /// Makes the scanner return batch payloads too.
     pub(crate) fn keeping_batches(self) -> Self {
         Self {
             keeps: true,
@@ -150,7 +152,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// The same, going on behind the round that `anchor` closes.
+    /// Resumes the scan after the group commit that `anchor` ends.
     pub(crate) fn behind(self, anchor: Anchor) -> Self {
         Self {
             position: anchor.end,
@@ -161,8 +163,8 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// The same, where nobody waited for a round to be durable before the next was written, but for
-    /// the checkpoints with which the file begins.
+    /// Sets whether the file was written with `flush.policy=os`, which syncs only the initial
+    /// checkpoints in order.
     pub(crate) fn unsynced(self, unsynced: bool) -> Self {
         Self { unsynced, ..self }
     }
@@ -184,7 +186,7 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// The next round, or the end.
+    /// Returns the next group commit, or the end of the data.
     pub(crate) async fn next(&mut self) -> Result<Step, VolumeError> {
         let start = self.position;
         let mut round = FoundRound {
@@ -235,7 +237,7 @@ impl<'a> Scanner<'a> {
         round.damaged_at = Some(at);
         self.salvage(at, &mut round).await?;
         if round.has_catalogue() && self.position == at + CATALOGUE_END {
-            // Nothing is lost but its commit frame, which named no logs.
+            // Only the checkpoint's commit frame is lost, and it lists no logs.
             round.ends = Some(Vec::new());
         }
         self.last_round = start;
@@ -261,13 +263,13 @@ impl<'a> Scanner<'a> {
         if matches!(check, Check::Good(frame, _) if frame.kind == Kind::Footer) {
             return Ok(true);
         }
-        // One that is damaged is no loss of data, and its end still says where it began.
+        // A corrupt footer loses no data, and its trailer may still give its start position.
         let trailer = self.limit.saturating_sub(TRAILER_LEN as u64);
         let bytes = self.file.read_at(trailer, TRAILER_LEN).await?;
         Ok(footer_position(&bytes) == Some(at))
     }
 
-    /// Whether a round that began behind `at` was closed.
+    /// Whether the file has the commit frame of a group commit that started after `at`.
     async fn later_round(&mut self, mut at: u64) -> Result<bool, VolumeError> {
         while let Some(found) = self.find(at, true).await? {
             if u64::try_from(found.frame.base).is_ok_and(|start| start > at) {
@@ -278,7 +280,7 @@ impl<'a> Scanner<'a> {
         Ok(false)
     }
 
-    /// Gathers what is left of the round behind the damage at `at`, and goes on behind it.
+    /// Collects the frames of `round` that survive the corruption at `at`, and moves past `round`.
     async fn salvage(&mut self, mut at: u64, round: &mut FoundRound) -> Result<(), VolumeError> {
         loop {
             if at < self.limit
@@ -301,7 +303,7 @@ impl<'a> Scanner<'a> {
             }
             let begins = u64::try_from(found.frame.base).unwrap_or(0);
             if begins > round.start {
-                // The commit frame of a later round: this round's own is lost.
+                // This commit frame belongs to a later group commit, so the current one's is lost.
                 round.frames.retain(|found| found.position < begins);
                 self.position = begins;
                 return Ok(());
@@ -315,12 +317,12 @@ impl<'a> Scanner<'a> {
         }
     }
 
-    /// The first frame at or behind `at` that is right; only commit frames if `commits`.
+    /// Finds the first valid frame at or after `at`; only commit frames if `commits` is set.
     async fn find(&mut self, mut at: u64, commits: bool) -> Result<Option<Found>, VolumeError> {
         while at + FRAME_HEADER_LEN as u64 <= self.limit {
             let bytes = self.bytes(at, FRAME_HEADER_LEN).await?;
             if bytes.len() < FRAME_HEADER_LEN {
-                // The file is shorter than it should be.
+                // The file is truncated.
                 break;
             }
             let mut skip = 0;
@@ -358,7 +360,7 @@ impl<'a> Scanner<'a> {
             _ => {
                 let len = frame.payload_len as usize;
                 let bytes = self.bytes(position, FRAME_HEADER_LEN + len).await?;
-                // A copy, so that a few bytes do not keep the window alive.
+                // Copy, so that a small payload does not keep the read buffer alive.
                 Bytes::copy_from_slice(&bytes[FRAME_HEADER_LEN..FRAME_HEADER_LEN + len])
             }
         };
@@ -369,7 +371,7 @@ impl<'a> Scanner<'a> {
         })
     }
 
-    /// Checks the frame at `at`, reading no more of it than its header until that is right.
+    /// Validates the frame at `at`. Reads a whole batch only after the frame's checksum matches.
     async fn check(&mut self, at: u64) -> Result<Check, VolumeError> {
         let header = self.bytes(at, FRAME_HEADER_LEN).await?;
         let Some((frame, crc)) = Frame::decode(&header) else {
@@ -402,7 +404,7 @@ impl<'a> Scanner<'a> {
         ))
     }
 
-    /// Bytes from `at`: at least `len` of them unless the limit is nearer.
+    /// Returns at least `len` bytes from `at`, or fewer at the limit.
     async fn bytes(&mut self, at: u64, len: usize) -> Result<Bytes, VolumeError> {
         let held = at
             .checked_sub(self.window_at)
@@ -421,7 +423,7 @@ impl<'a> Scanner<'a> {
     }
 }
 
-/// The ends that `commit` names, if it closes a round of `frames` frames from `start`.
+/// The end offsets in `commit`, if it matches the group commit's start, frame count and CRC.
 fn closes(commit: &Found, start: u64, frames: usize, crc: u32) -> Option<Vec<(LogId, i64)>> {
     let round = Round::decode(&commit.payload)?;
     let right = u64::try_from(commit.frame.base) == Ok(start)

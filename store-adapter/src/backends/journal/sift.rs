@@ -1,8 +1,9 @@
-//! Compaction in the journal: batches of some logs pass a sieve while their file is written anew.
+//! Log compaction in the journal: rewrites files through each log's compaction filter ([`Sieve`]).
 //!
-//! Files are taken in order of offset, and a log is left where one of its files could not be
-//! written: what made a batch needless may not go before that batch. A damaged file will never be
-//! written, so it is passed over, and the sieves are told that they are behind it.
+//! Files are processed in offset order, and a log's compaction stops at the first file that fails,
+//! because a record such as a tombstone must not be removed before the records it supersedes. A
+//! corrupt file can never be rewritten, so it is skipped, and the filters then keep every record
+//! that may supersede one in it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,19 +27,19 @@ use crate::ids::LogId;
 use crate::runtime::Pace;
 use crate::store::{Commit, Left, Op, Rewrite, Rewritten, Sieve, StoreError, StoredBatch};
 
-/// A log that is being sifted.
+/// The compaction of one log, in progress.
 #[derive(Debug)]
 struct Sifting {
     rewrite: Rewrite,
     reply: Reply<Rewritten>,
     report: Rewritten,
-    /// Whether a file of it could not be done: no later one is.
+    /// Set when a file fails or the compaction is cancelled. Later files are then skipped.
     stopped: bool,
-    /// Why, if it was refused.
+    /// The error from a failed leader epoch check.
     refused: Option<StoreError>,
 }
 
-/// A sieve behind a file that was passed over.
+/// Wraps a log's filter after a corrupt file was skipped.
 #[derive(Debug)]
 struct BehindUnsifted(Arc<dyn Sieve>);
 
@@ -52,7 +53,7 @@ impl Sieve for BehindUnsifted {
     }
 }
 
-/// Takes frames to see what the sieves make of them.
+/// Discards frames, for a dry run of the filters.
 struct Nowhere;
 
 impl Taker for Nowhere {
@@ -60,9 +61,9 @@ impl Taker for Nowhere {
 }
 
 impl Rewriter {
-    /// Does all rewrites that wait, file by file, and between two of them what gives back what was
-    /// given up meanwhile: there may be as many as the shard has. Whether something of that may go
-    /// better later. An error: the shard has ended.
+    /// Runs all queued compactions, file by file. They may span the whole shard, so newly freed
+    /// space is reclaimed between files. Returns whether a retry is needed. Fails only if the shard
+    /// was closed or lost.
     pub(super) async fn sift(&self, left_alone: &mut LeftAlone) -> Result<bool, Failed> {
         let asked = self.shard.rewrites.take();
         let mut logs = self.admit(asked).await;
@@ -95,7 +96,7 @@ impl Rewriter {
                     self.pass_over(id, &mut logs);
                 }
                 Err(Failed::Ended) => outcome = Err(Failed::Ended),
-                // It is gone: nobody needs it any more.
+                // The file became unreferenced and was deleted during the rewrite.
                 Err(Failed::Step(_)) if !self.files.has(id) => {}
                 Err(failed) => {
                     again |= self.note(id, failed, left_alone);
@@ -116,7 +117,7 @@ impl Rewriter {
         outcome.map(|()| again)
     }
 
-    /// The rewrites whose epochs hold their logs.
+    /// Accepts the requests with a current leader epoch, one per log, and rejects the rest.
     async fn admit(&self, asked: Vec<Asked>) -> BTreeMap<LogId, Sifting> {
         let mut logs = BTreeMap::new();
         for Asked { rewrite, reply } in asked {
@@ -152,7 +153,7 @@ impl Rewriter {
         logs
     }
 
-    /// Whether the epoch still holds the log: a trim that moves nothing is refused otherwise.
+    /// Checks the leader epoch with a no-op trim, which the writer rejects if the epoch is stale.
     fn check_epoch(&self, rewrite: &Rewrite) -> Commit {
         let (reply, outcome) = Commit::pair();
         let (log, epoch) = (rewrite.log, rewrite.epoch);
@@ -165,8 +166,8 @@ impl Rewriter {
         outcome
     }
 
-    /// Has the file that is being written closed, if something to be sifted is in it. For several
-    /// logs it is closed once.
+    /// Rolls the active file if the request asks for it and the file has batches to compact. One
+    /// roll serves all logs.
     async fn seal(&self, rewrite: &Rewrite) -> Result<(), StoreError> {
         let log = self.registry.get(rewrite.log);
         let first = log.and_then(|log| log.index.read().active.first().map(|first| first.base));
@@ -176,14 +177,14 @@ impl Rewriter {
         self.leave_current().await
     }
 
-    /// Has the file that is being written closed.
+    /// Asks the writer to roll the active file, and waits for the result.
     pub(super) async fn leave_current(&self) -> Result<(), StoreError> {
         let (reply, outcome) = oneshot::channel();
         self.shard.queue.push(Command::Roll(reply));
         outcome.await.unwrap_or_else(|_| Err(closed()))
     }
 
-    /// The closed files in which the log has something to be sifted.
+    /// The closed files in which the log has batches to compact.
     fn files_of(&self, sifting: &Sifting) -> Vec<FileId> {
         let Some(log) = self.registry.get(sifting.rewrite.log) else {
             return Vec::new();
@@ -194,14 +195,14 @@ impl Rewriter {
         segments.map(|segment| segment.file).collect()
     }
 
-    /// Behind the last offset of the log in a closed file.
+    /// The log's end offset (exclusive) in the closed file `id`, if it has batches there.
     fn segment(&self, sifting: &Sifting, id: FileId) -> Option<i64> {
         let log = self.registry.get(sifting.rewrite.log)?;
         let index = log.index.read();
         Some(index.segment(id)?.last.saturating_add(1))
     }
 
-    /// Lets the logs go on behind a file that has to stay as it is.
+    /// Skips a corrupt file, and switches the filters of its logs to [`BehindUnsifted`].
     fn pass_over(&self, id: FileId, logs: &mut BTreeMap<LogId, Sifting>) {
         tracing::debug!(path = %path(id), "compaction skipped a corrupt journal file");
         for one in logs.values_mut().filter(|one| !one.stopped) {
@@ -215,14 +216,14 @@ impl Rewriter {
         }
     }
 
-    /// The sieves of the logs that go on and have something in a file.
+    /// The filters of the logs that are still being compacted and have batches in `id`.
     fn sifters(&self, id: FileId, logs: &BTreeMap<LogId, Sifting>) -> Sifters {
         let here = |one: &&Sifting| !one.stopped && self.segment(one, id).is_some();
         let rewrites = logs.values().filter(here).map(|one| &one.rewrite);
         Sifters::of(rewrites.map(|one| (one.log, Arc::clone(&one.sieve), Some(one.upto))))
     }
 
-    /// Sifts one file; where a log drops out meanwhile, once more for the others.
+    /// Compacts one file. If a log's compaction is cancelled meanwhile, restarts without that log.
     async fn sift_file(
         &self,
         id: FileId,
@@ -247,14 +248,14 @@ impl Rewriter {
         pace: &mut Pace,
     ) -> Result<(), Failed> {
         let mut sifters = self.sifters(id, logs);
-        // Of one that is not there nobody needs anything any more.
+        // A deleted file has no live batches.
         if !self.files.has(id) || sifters.is_empty() {
             return Ok(());
         }
         let needed = self.needed(id).await?;
         let (len, most) = (self.files.closed_len(id), bytes_of(&needed));
-        // Where not all of it would fit, it counts how much is left: nothing else makes room on a
-        // volume that compacted topics have filled.
+        // If the unfiltered batches would not fit, measure the filtered size with a full dry run.
+        // Nothing else frees space on a volume that compacted topics have filled.
         let scarce = self.check_room(most, len).await.is_err();
         self.rehearse(&needed, &mut sifters, scarce, pace).await?;
         if sifters.change_something() {
@@ -272,14 +273,14 @@ impl Rewriter {
         Ok(())
     }
 
-    /// Stops the logs whose epochs do not hold them any more, or of which that can't be told now.
+    /// Stops compacting the logs whose leader epoch is stale or cannot be checked. Returns
     /// [`Failed::Withdrawn`] if there are any.
     async fn stop_fenced(
         &self,
         logs: &mut BTreeMap<LogId, Sifting>,
         sifters: &Sifters,
     ) -> Result<(), Failed> {
-        // All at once: they share a round of the writer.
+        // Queue all checks before waiting, so that they share one group commit.
         let mut asked = Vec::new();
         for one in logs.values_mut().filter(|one| sifters.has(one.rewrite.log)) {
             asked.push((self.check_epoch(&one.rewrite), one));
@@ -295,7 +296,7 @@ impl Rewriter {
         outcome
     }
 
-    /// Shows the sieves their batches and writes nothing: until they change something, or `all`.
+    /// Runs the filters without writing. Stops at the first change unless `all` is set.
     async fn rehearse(
         &self,
         needed: &[Needed],
@@ -312,7 +313,8 @@ impl Rewriter {
         Ok(())
     }
 
-    /// A power cut must not take back the record for which an older one goes.
+    /// Syncs the logs' files, so a power cut cannot lose a record that superseded a removed one
+    /// (`INV-S5`).
     async fn make_settled_durable(&self, sifters: &Sifters) -> Result<(), Failed> {
         if self.config.flush == FlushPolicy::Fsync {
             return Ok(());

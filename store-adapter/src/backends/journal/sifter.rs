@@ -1,9 +1,9 @@
-//! Sieves between what is read of a journal file and what is written in its place.
+//! Applies compaction filters ([`Sieve`]) to the frames of a journal file as it is rewritten.
 //!
-//! The frames of a log tile its offsets, also where batches are gone: the frame of the next batch
-//! that is left begins where the first one of those began. Where none that was sifted follows in
-//! the file, the last one stays as a batch of nobody and without records. So every reader, and
-//! every check that nothing is missing, finds for each offset one frame that answers for it.
+//! A log's frames cover its offsets without gaps, even after batches are removed: the next
+//! surviving frame is extended back over the removed offsets. If no filtered batch follows in the
+//! file, the last removed batch stays as a *filler*, with no producer and no records. Reads and gap
+//! checks therefore find exactly one frame for every offset.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,33 +19,32 @@ use crate::record::batch::BatchHeader;
 use crate::record::rebuild::filler;
 use crate::store::{Left, Sieve, StoredBatch};
 
-/// The sieve of one log before what is written.
+/// One log's filter and its progress through the file.
 #[derive(Debug)]
 struct Sifter {
     sieve: Arc<dyn Sieve>,
-    /// Batches that end at or behind it pass. Without it those of transactions do: the last stable
-    /// offset may be at any of them.
+    /// Batches that end at or after this offset are copied unfiltered. With `None`, transactional
+    /// batches are, because the last stable offset may be at any of them.
     upto: Option<i64>,
-    /// A frame that answers for the batches that are gone, and the last one of them.
+    /// A frame that covers the current run of removed batches, and the last one's header.
     gone: Option<(Frame, BatchHeader)>,
     bytes_before: u64,
     bytes_after: u64,
     changed: bool,
 }
 
-/// The sieves of the logs of one file.
+/// The filters for one file, by log.
 #[derive(Debug, Default)]
 pub(super) struct Sifters(BTreeMap<LogId, Sifter>);
 
 impl Sifters {
-    /// Of logs, each with its sieve and the offset at which that ends.
+    /// Builds the set from each log's filter and the offset at which filtering stops.
     pub(super) fn of(logs: impl Iterator<Item = (LogId, Arc<dyn Sieve>, Option<i64>)>) -> Self {
         let sifters = logs.map(|(log, sieve, upto)| (log, Sifter::new(sieve, upto)));
         Self(sifters.collect())
     }
 
-    /// Hands what the sieves leave of a window to `out`. An error: that file is not what its index
-    /// says.
+    /// Filters a read window into `out`. Fails with the ID of a file that does not match its index.
     pub(super) fn take(&mut self, window: Window<'_>, out: &mut dyn Taker) -> Result<(), FileId> {
         for (needed, extent, bytes) in window.extents {
             let sifter = self.0.get_mut(&needed.log);
@@ -55,41 +54,41 @@ impl Sifters {
         Ok(())
     }
 
-    /// The logs have nothing more in the file.
+    /// Ends the file: writes a filler for each log whose last batches were removed.
     pub(super) fn end(&mut self, out: &mut dyn Taker) {
         for sifter in self.0.values_mut() {
             sifter.end(out);
         }
     }
 
-    /// Whether there are none.
+    /// Whether no log has a filter.
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether `log` has one.
+    /// Whether `log` has a filter.
     pub(super) fn has(&self, log: LogId) -> bool {
         self.0.contains_key(&log)
     }
 
-    /// Whether all of them are still wanted.
+    /// Whether no filter has been cancelled.
     pub(super) fn stand(&self) -> bool {
         self.0.values().all(|sifter| sifter.sieve.stands())
     }
 
-    /// Whether something of what they were given is left out.
+    /// Whether any filter has removed or changed a batch so far.
     pub(super) fn change_something(&self) -> bool {
         self.0.values().any(|sifter| sifter.changed)
     }
 
-    /// Each log with the bytes that were sifted of it, and those that are left of them.
+    /// Each log with its bytes before and after filtering.
     pub(super) fn bytes(&self) -> impl Iterator<Item = (LogId, u64, u64)> {
         let sifters = self.0.iter();
         sifters.map(|(log, sifter)| (*log, sifter.bytes_before, sifter.bytes_after))
     }
 }
 
-/// Takes the frames of one log and hands on what is left of them.
+/// Passes one log's frames to `out`, through the log's filter if it has one.
 struct Before<'a> {
     sifter: Option<&'a mut Sifter>,
     out: &'a mut dyn Taker,
@@ -123,7 +122,8 @@ impl Sifter {
             None => !header.is_transactional(),
         };
         let Some(header) = header.filter(is_sifted) else {
-            // A reader that may come up to there only has to find how far that is.
+            // End the removed range here: a read that is limited to this offset must still reach
+            // it.
             self.end(out);
             out.take(frame, batch);
             return;
@@ -152,13 +152,14 @@ impl Sifter {
         }
     }
 
-    /// Hands on a frame that also answers for what is gone before it.
+    /// Writes a frame, extended over the removed batches before it.
     fn put(&mut self, frame: &Frame, batch: &Bytes, out: &mut dyn Taker) {
         let frame = self.widened(frame, out);
         out.take(&frame, batch);
     }
 
-    /// `frame`, answering for what is gone before it too; if one frame can't, that ends here.
+    /// Extends `frame` over the removed batches before it, or writes a filler for them if the
+    /// offset delta would overflow `u32`.
     fn widened(&mut self, frame: &Frame, out: &mut dyn Taker) -> Frame {
         let Some((Frame { base, .. }, _)) = self.gone else {
             return *frame;
@@ -176,7 +177,7 @@ impl Sifter {
         }
     }
 
-    /// Nothing follows what is gone: its last batch stays, without records.
+    /// Ends a run of removed batches with a filler, which is its last batch without records.
     fn end(&mut self, out: &mut dyn Taker) {
         let Some((frame, header)) = self.gone.take() else {
             return;
@@ -189,7 +190,7 @@ impl Sifter {
     }
 }
 
-/// The frame of a batch that stands in place of another.
+/// Updates the frame's length and timestamp for a replacement batch.
 fn resized(frame: &Frame, batch: &Bytes) -> Frame {
     let time = BatchHeader::read(batch).map(|header| header.max_timestamp);
     Frame {
@@ -221,7 +222,7 @@ mod tests {
         }
     }
 
-    /// First and last offsets of what is left of frames of so many offsets, with their attributes.
+    /// Filters frames given as (offset count, attributes), and returns the output's offset ranges.
     fn left(upto: Option<i64>, frames: &[(u32, i16)]) -> Vec<(i64, i64)> {
         let mut sifter = Sifter::new(Arc::new(OnlyTransactions), upto);
         let (mut out, mut base) = (Vec::new(), 0);

@@ -1,7 +1,7 @@
-//! Finds a log's batches in what was read of a file, and keeps account of what was taken.
+//! Extracts one log's batches from a buffer read from a journal file, and tracks a read's progress.
 //!
-//! The index is a hint. Every frame that is returned has its own position, log, offset and
-//! checksum confirmed; frames of other logs in the same stretch are only stepped over.
+//! The index is only a hint (`INV-S4`): the position, log, offset and checksum of every extracted
+//! frame are verified. Frames of other logs in the buffer are skipped without verification.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use super::reader::Range;
 use crate::ids::LogId;
 use crate::store::{Bounds, Passed, StoredBatch};
 
-/// Batches found so far.
+/// The batches that a read has collected so far, and its limits.
 pub(crate) struct Taken {
     pub(crate) batches: Vec<Passed>,
     pub(crate) bytes: usize,
@@ -23,20 +23,20 @@ pub(crate) struct Taken {
     /// The offset that the next batch must hold.
     pub(crate) next: i64,
     pub(crate) upto: i64,
-    /// Below it the disk was asked for what is to be read.
+    /// Read-ahead has been requested up to this offset.
     pub(crate) ahead: i64,
-    /// Whether even the first batch has to fit.
+    /// Whether `max_bytes` also applies to the first batch.
     pub(crate) within: bool,
-    /// How often a place was found that had moved meanwhile.
+    /// Number of retries because a file was rewritten or deleted during the read.
     pub(crate) retries: u32,
-    /// When it is, if the batches are only passed on.
+    /// The current time, if the caller accepts file ranges (zero-copy) in place of bytes.
     pub(crate) passes: Option<Duration>,
-    /// Large batches of the last stretch, with the position of their frames.
+    /// Marks for the large batches verified in the last buffer, with their frame positions.
     pub(crate) found: Vec<(u64, Mark)>,
 }
 
 impl Taken {
-    /// Nothing yet of `range`, of a log with these bounds.
+    /// Starts a read of `range` in a log with these bounds.
     pub(crate) fn nothing(range: Range, bounds: Bounds) -> Self {
         Self {
             batches: Vec::new(),
@@ -57,19 +57,19 @@ impl Taken {
         enough || self.next >= self.upto
     }
 
-    /// Whether a batch of `len` bytes is one too many.
+    /// Whether a batch of `len` bytes would exceed the byte limit.
     fn is_too_much(&self, len: usize) -> bool {
         let over = self.bytes.saturating_add(len) > self.max_bytes;
         over && (self.within || !self.batches.is_empty())
     }
 
-    /// Whether an extent is one batch that is one too many, which the index tells without a read.
+    /// Whether the index alone shows that `extent` is a single batch that exceeds the byte limit.
     pub(crate) fn leaves(&self, extent: &Extent) -> bool {
         let batch = extent.span.saturating_sub(FRAME_HEADER_BYTES);
         u64::from(extent.span) > SPAN_MAX && self.is_too_much(batch as usize)
     }
 
-    /// Takes a batch of `len` bytes, unless it is one too many; then nothing more is wanted.
+    /// Adds a batch of `len` bytes. If it exceeds a limit, ends the read and returns `false`.
     fn push(&mut self, base_offset: i64, len: usize, batch: Passed) -> bool {
         if self.is_too_much(len) || base_offset >= self.upto {
             self.upto = self.next;
@@ -81,8 +81,8 @@ impl Taken {
         true
     }
 
-    /// Takes batches that need no reading, as long as they come next, if they are enough; whether
-    /// anything was decided.
+    /// Adds consecutive recently verified batches as file ranges, if there are enough to justify
+    /// zero-copy. Returns whether it added a batch or ended the read.
     pub(crate) fn pass(&mut self, log: LogId, opened: &Opened, extents: &[Extent]) -> bool {
         let before = (self.batches.len(), self.upto);
         let pays = self.pays(log, opened, extents);
@@ -104,7 +104,7 @@ impl Taken {
         before != (self.batches.len(), self.upto)
     }
 
-    /// Whether these extents begin with so much that need not be read that it pays.
+    /// Whether `extents` starts with [`RUN_MIN`] bytes or more that can be sent without a read.
     pub(crate) fn pays(&self, log: LogId, opened: &Opened, extents: &[Extent]) -> bool {
         let Some(now) = self.passes else {
             return false;
@@ -127,12 +127,12 @@ impl Taken {
     }
 }
 
-/// Bytes of the batch that is all of an extent.
+/// Size in bytes of the batch in a single-frame extent.
 fn batch_len(extent: &Extent) -> usize {
     extent.span.saturating_sub(FRAME_HEADER_BYTES) as usize
 }
 
-/// Goes through the frames of one stretch.
+/// Searches the frames of one buffer, which was read from `position` in the file.
 pub(crate) struct Walk<'a> {
     log: LogId,
     seed: Seed,
@@ -150,7 +150,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Takes the log's batches in order of offset, from the one that holds `taken.next`.
+    /// Adds the log's batches to `taken` in offset order, from the one that holds `taken.next`.
     pub(crate) fn take(&self, taken: &mut Taken) {
         let mut at = 0;
         while !taken.is_full() && at < self.bytes.len() {
@@ -169,8 +169,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// The first offset of the first whole batch that begins behind `offset`. The checksums tell a
-    /// frame from what only looks like one.
+    /// The base offset of the first intact batch that starts after `offset`. Checksums rule out
+    /// bytes that only resemble a frame.
     pub(crate) fn behind(&self, offset: i64) -> Option<i64> {
         let begins = |at: usize| {
             let (frame, _) = Frame::decode(self.bytes.get(at..)?)?;
@@ -180,19 +180,19 @@ impl<'a> Walk<'a> {
         (0..self.bytes.len()).find_map(begins)
     }
 
-    /// Marks the frame at `at`, which was found right.
+    /// Builds the mark for the verified frame at `at`.
     fn mark(&self, at: usize, now: Duration) -> Option<(u64, Mark)> {
         let (frame, _) = Frame::decode(self.bytes.get(at..)?)?;
         Some((self.position + at as u64, Mark::of(&frame, now)?))
     }
 
-    /// Where the frame of the batch that holds `offset` starts, at or behind `at`.
+    /// Finds the frame that holds `offset`, at or after `at`. Falls back to a byte-by-byte search.
     fn next(&self, at: usize, offset: i64) -> Option<usize> {
         self.step(at, offset)
             .or_else(|| (at..self.bytes.len()).find(|at| self.holds(*at, offset)))
     }
 
-    /// The same, going from header to header. Lost where a header of another log is damaged.
+    /// The fast path of `next`: follows frame lengths, so any corrupt header can make it fail.
     fn step(&self, mut at: usize, offset: i64) -> Option<usize> {
         loop {
             let (frame, _) = Frame::decode(self.bytes.get(at..)?)?;
@@ -203,12 +203,12 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Whether a whole frame of the log that holds `offset` starts at `at`.
+    /// Whether an intact frame of this log starts at `at` and holds `offset`.
     fn holds(&self, at: usize, offset: i64) -> bool {
         let Some(bytes) = self.bytes.get(at..) else {
             return false;
         };
-        // The checksums cost more than this look, and almost every position fails it.
+        // Check the header first: it is cheaper than the checksums and rejects most positions.
         let candidate = Frame::decode(bytes).is_some_and(|(frame, _)| {
             frame.kind == Kind::Append
                 && frame.log == self.log
@@ -236,7 +236,7 @@ impl<'a> Walk<'a> {
             return None;
         }
         let bytes = self.bytes.slice(start..end);
-        // A frame also answers for offsets before its batch that are gone.
+        // The frame may also cover compacted offsets before its batch, so use the batch's own base.
         let base_offset = i64::from_be_bytes(*bytes.first_chunk::<8>()?);
         Some(StoredBatch {
             bytes,
