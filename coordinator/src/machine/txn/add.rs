@@ -1,4 +1,4 @@
-//! AddPartitionsToTxn, AddOffsetsToTxn and the verification of a first batch.
+//! AddPartitionsToTxn, AddOffsetsToTxn, and verifying that a partition or group was added.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,15 +8,15 @@ use super::{
     TxnError, TxnState, check_session, is_next, persist,
 };
 
-/// The most partitions of one transaction.
+/// The maximum number of partitions in one transaction.
 pub const PARTITIONS_MAX: usize = 10_000;
-/// The most groups of one transaction.
+/// The maximum number of consumer groups in one transaction.
 pub const GROUPS_MAX: usize = 1_000;
 
-/// Through which request a partition or group is added.
+/// The kind of request that adds a partition or group to a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AddClass {
-    /// AddPartitionsToTxn version 0 to 3, or AddOffsetsToTxn, of this version.
+    /// AddPartitionsToTxn (version 0 to 3) or AddOffsetsToTxn, with its API version.
     Client(i16),
     /// Implied by Produce version 12 or TxnOffsetCommit version 5 and later (KIP-890).
     Implicit,
@@ -26,13 +26,13 @@ impl AddClass {
     fn is_old(self) -> bool {
         match self {
             Self::Client(version) => version < 2,
-            // Both APIs know no fencing.
+            // Neither Produce nor TxnOffsetCommit returns `PRODUCER_FENCED (90)`.
             Self::Implicit => true,
         }
     }
 
-    /// What a client is told whose transaction can't take more. Versions that don't know that a
-    /// transaction can be aborted and tried again take it for a request that is none.
+    /// The error for a transaction that would exceed its limits. Versions that predate
+    /// `TRANSACTION_ABORTABLE (120)` get `INVALID_REQUEST (42)`.
     fn full(self) -> TxnError {
         match self {
             Self::Client(version) if version < 4 => TxnError::InvalidRequest,
@@ -48,25 +48,25 @@ impl AddClass {
     }
 }
 
-/// What became of an addition.
+/// The result of adding partitions or a group.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Added {
-    /// All of it is in the transaction of this number.
+    /// Everything requested is in the transaction with this sequence number.
     InTxn(u64),
     /// Nothing was added, because these partitions do not exist.
     Missing(TopicPartitions),
 }
 
-/// What is in the transaction.
+/// The result of verifying partitions against the open transaction.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Verified {
-    /// Its number.
+    /// The transaction's sequence number.
     pub txn_seq: u64,
-    /// What of the partitions that were asked for is not in it.
+    /// The requested partitions that are not in the transaction.
     pub missing: TopicPartitions,
 }
 
-/// AddPartitionsToTxn below version 4, and the implicit addition.
+/// Adds partitions, for AddPartitionsToTxn below version 4 or implicitly for Produce.
 pub fn add_partitions(
     entry: Option<&TxnEntry>,
     session: Session,
@@ -92,7 +92,7 @@ pub fn add_partitions(
                     .topic_id
                     .and_then(|id| next.topic_ids.insert(one.topic.clone(), id));
                 if before.is_some_and(|before| Some(before) != one.topic_id) {
-                    // The topic of that name is another one: the partitions went with the first.
+                    // The topic was deleted and recreated, so its old partitions are gone.
                     next.partitions.remove(&one.topic);
                 }
                 let known = next.partitions.entry(one.topic.clone()).or_default();
@@ -103,7 +103,7 @@ pub fn add_partitions(
     )
 }
 
-/// AddOffsetsToTxn, and the implicit addition.
+/// Adds a group, for AddOffsetsToTxn or implicitly for TxnOffsetCommit.
 pub fn add_groups(
     entry: Option<&TxnEntry>,
     session: Session,
@@ -156,7 +156,7 @@ fn add(
     persist(entry.state, next, Vec::new(), Cause::Client, ctx, then)
 }
 
-/// Whether partitions are in the open transaction, for Produce below version 12.
+/// Checks that partitions are in the open transaction, for Produce below version 12.
 pub fn verify_partitions(
     entry: Option<&TxnEntry>,
     session: Session,
@@ -167,7 +167,7 @@ pub fn verify_partitions(
         Err(refusal) => return refusal.into(),
     };
     let is_in = |one: &&Named| {
-        // Another topic of the same name has no partition in the transaction.
+        // A recreated topic has a new ID, and its partitions are not in the transaction.
         let ids = entry.topic_ids.get(&one.topic).zip(one.topic_id.as_ref());
         let other = ids.is_some_and(|(known, asked)| known != asked);
         let known = entry.partitions.get(&one.topic);
@@ -180,8 +180,8 @@ pub fn verify_partitions(
     })
 }
 
-/// Whether a group is in the open transaction, for TxnOffsetCommit below version 5: the number of
-/// the transaction, or `None`.
+/// Checks that a group is in the open transaction, for TxnOffsetCommit below version 5. Returns the
+/// transaction's sequence number if it is.
 pub fn verify_group(
     entry: Option<&TxnEntry>,
     session: Session,
@@ -195,7 +195,7 @@ pub fn verify_group(
     Decision::Answer(inside.then_some(entry.txn_seq))
 }
 
-/// Why a request finds no transaction that it may join or begin.
+/// Why a request cannot join or begin a transaction now.
 enum Shut {
     Refuse(TxnError),
     Wait,
@@ -216,7 +216,7 @@ fn open(entry: Option<&TxnEntry>, session: Session, old: bool) -> Result<&TxnEnt
         return Err(Shut::Wait);
     }
     check_session(entry, session.pid, session.epoch, old).map_err(Shut::Refuse)?;
-    // Records of a transaction must never precede the marker of the one before.
+    // `INV-T2`: a transaction's records must never precede the previous transaction's marker.
     if entry.state.prepared().is_some() || entry.is_gated() {
         return Err(Shut::Wait);
     }
@@ -227,7 +227,7 @@ fn count(partitions: &TopicPartitions) -> usize {
     partitions.values().map(BTreeSet::len).sum()
 }
 
-/// The partitions of what a request names, by topic.
+/// Groups a request's partitions by topic.
 pub fn partitions_of<'a>(named: impl Iterator<Item = &'a Named>) -> TopicPartitions {
     let mut partitions = TopicPartitions::new();
     for one in named {

@@ -1,4 +1,5 @@
-//! Where the markers and group decisions of a decided transaction go, and what is owed of it.
+//! Routes a decided transaction's markers and offset decisions to the brokers that must write them,
+//! and tracks the ones that are still unconfirmed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,71 +10,71 @@ use uuid::Uuid;
 use super::{Change, Fence, Groups, Owed, OwedEntry, TopicIds, TopicPartitions, TxnEntry};
 use crate::machine::group::offsets::{TxnEnd, TxnNumber};
 
-/// What a decided transaction has to have written.
+/// The markers and offset decisions that a decided transaction must write.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dispatch {
-    /// The producer of its markers.
+    /// The transaction's producer ID.
     pub pid: ProducerId,
     /// The epoch of its markers.
     pub marker_epoch: ProducerEpoch,
     /// The epoch of its records.
     pub record_epoch: ProducerEpoch,
-    /// COMMIT, or ABORT.
+    /// `true` for a commit, `false` for an abort.
     pub commit: bool,
-    /// Its number.
+    /// The transaction's sequence number.
     pub txn_seq: u64,
-    /// Where its records are.
+    /// Partitions that need a marker.
     pub partitions: TopicPartitions,
-    /// The ids of their topics.
+    /// The IDs of their topics.
     pub topic_ids: TopicIds,
-    /// The groups whose offsets it has.
+    /// Groups whose staged offsets must be committed or dropped.
     pub groups: Groups,
 }
 
-/// Who has a partition or group.
+/// The broker that leads a partition or coordinates a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Home {
     /// This broker.
     Here,
-    /// Another.
+    /// Another broker.
     Broker(BrokerId),
-    /// The topic's tombstone proves that it is gone.
+    /// A tombstone proves that the topic was deleted.
     Deleted,
-    /// It was not found, which proves nothing.
+    /// No owner was found. This does not prove that the topic was deleted.
     Unknown,
 }
 
-/// Who writes what.
+/// A [`Dispatch`] split by the broker that writes each part.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Plan {
-    /// By this broker: tried before any entry is queued, whom a failure does not hold up.
+    /// This broker's share. It is attempted first, but a failure does not hold up the others.
     pub local: OwedEntry,
-    /// By others, through their queues.
+    /// Other brokers' shares, sent through their marker queues.
     pub remote: BTreeMap<BrokerId, OwedEntry>,
-    /// By nobody any more.
+    /// Partitions of deleted topics, which need no marker.
     pub void: TopicPartitions,
-    /// By nobody yet.
+    /// Partitions and groups with no known owner yet. They keep the transaction in Prepare*.
     pub homeless: OwedEntry,
 }
 
-/// What names a queue entry.
+/// Identifies a marker queue entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EntryName {
-    /// In whose queue.
+    /// The broker whose queue holds the entry.
     pub broker: BrokerId,
-    /// Producer that names it.
+    /// The transaction's producer ID.
     pub pid: ProducerId,
-    /// Epoch that names it.
+    /// The epoch of the transaction's records.
     pub record_epoch: ProducerEpoch,
 }
 
 impl OwedEntry {
-    /// Whether there is nothing to do.
+    /// Whether there are no partitions and no groups.
     pub fn is_empty(&self) -> bool {
         self.partitions.is_empty() && self.groups.is_empty()
     }
 
-    /// What both have. A topic of another id is another topic.
+    /// The partitions and groups in both entries. Topics match only if their IDs match too.
     pub fn shared_with(&self, other: &Self) -> Self {
         let mut shared = Self {
             groups: self.groups.intersection(&other.groups).cloned().collect(),
@@ -116,8 +117,8 @@ impl OwedEntry {
     }
 }
 
-/// What an entry in Prepare* has to have written; `None` in other states. An abort of nothing has
-/// nothing to write, and is finished like any.
+/// Derives the markers and offset decisions of an entry in Prepare* from its state alone
+/// (`INV-T1`); `None` in other states. An empty abort writes nothing but completes the same way.
 pub fn owed_by(entry: &TxnEntry) -> Option<Dispatch> {
     let commit = entry.state.prepared()?;
     Some(Dispatch {
@@ -133,7 +134,7 @@ pub fn owed_by(entry: &TxnEntry) -> Option<Dispatch> {
 }
 
 impl Dispatch {
-    /// What groups are told of it.
+    /// The decision to send to the transaction's groups.
     pub fn end(&self) -> TxnEnd {
         TxnEnd {
             producer_id: self.pid,
@@ -145,7 +146,7 @@ impl Dispatch {
         }
     }
 
-    /// What is owed of it, when this is queued.
+    /// The record of pending work to keep once `entries` are queued for other brokers.
     pub fn owed(&self, entries: BTreeMap<BrokerId, OwedEntry>) -> Owed {
         Owed {
             txn_seq: self.txn_seq,
@@ -157,8 +158,8 @@ impl Dispatch {
         }
     }
 
-    /// What is fenced along with it, to be published again by whoever finishes it: an epoch that
-    /// the markers pass over is stale everywhere.
+    /// The fence for the old epoch, if the markers bump it. The task that finishes the transaction
+    /// publishes this fence again, so that every partition rejects that epoch.
     pub fn fence(&self) -> Option<Fence> {
         (self.marker_epoch > self.record_epoch).then_some(Fence {
             pid: self.pid,
@@ -167,7 +168,7 @@ impl Dispatch {
     }
 }
 
-/// Splits what is to be written by who writes it.
+/// Splits the markers and offset decisions by the broker that must write them.
 pub fn plan(
     dispatch: &Dispatch,
     partition_home: impl Fn(&str, Option<Uuid>, i32) -> Home,
@@ -180,7 +181,7 @@ pub fn plan(
             let entry = match partition_home(topic, id, *partition) {
                 Home::Here => &mut plan.local,
                 Home::Broker(broker) => plan.remote.entry(broker).or_default(),
-                // Without an id there is nothing that a tombstone could prove.
+                // A tombstone proves deletion only for a known topic ID.
                 Home::Deleted if id.is_some() => {
                     plan.void
                         .entry(topic.clone())
@@ -204,9 +205,9 @@ pub fn plan(
     plan
 }
 
-/// Drops what a broker has carried out, by a done file whose name and body both carry `txn_seq`,
-/// and whose body has `what`: what was given to the broker since is still owed. `None`: nothing of
-/// it is owed by that broker.
+/// Removes pending work that a broker has confirmed in a done file. The file's name and body must
+/// both carry `txn_seq`. Only `what`, the work listed in the body, is removed: anything routed to
+/// the broker later stays pending. Returns `None` if none of it was pending at that broker.
 pub fn confirm(
     entry: &TxnEntry,
     done: &EntryName,
@@ -226,7 +227,7 @@ pub fn confirm(
     (next != *entry).then(|| quiet(next))
 }
 
-/// Drops owed partitions whose topic's tombstone exists. `None`: there are none.
+/// Drops the pending markers of topics that have a tombstone. Returns `None` if there are none.
 pub fn forget_deleted(entry: &TxnEntry, is_deleted: impl Fn(Uuid) -> bool) -> Option<Change> {
     let mut next = entry.clone();
     for one in next
@@ -249,9 +250,11 @@ pub fn forget_deleted(entry: &TxnEntry, is_deleted: impl Fn(Uuid) -> bool) -> Op
     (next != *entry).then(|| quiet(next))
 }
 
-/// Gives what is owed to those who lead it now. The entries of the new ones are written, from what
-/// is owed then, before the old ones are unlinked. `None`: nothing moves. What has no home stays
-/// where it is.
+/// Reassigns pending work to the current partition leaders and group coordinators. Work with no
+/// known owner stays where it is. Returns `None` if nothing moves.
+///
+/// Also returns the obsolete queue entries. The caller must write the new entries, from the work
+/// that is pending at that time, before it deletes these.
 pub fn reroute(
     entry: &TxnEntry,
     own: BrokerId,
@@ -304,7 +307,7 @@ impl TxnEntry {
     }
 }
 
-/// A change that is no transition: the idle time of the id does not begin anew.
+/// A change without a state transition: it writes no history and does not delay expiration.
 fn quiet(next: TxnEntry) -> Change {
     Change {
         next: Some(next),

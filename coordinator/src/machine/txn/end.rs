@@ -1,4 +1,4 @@
-//! EndTxn, and the beginning of every abort.
+//! EndTxn, and the move to `PrepareAbort` for aborts that the coordinator starts.
 
 use store_adapter::ids::ProducerEpoch;
 
@@ -7,30 +7,30 @@ use super::{
     TxnEntry, TxnError, TxnState, check_session, is_next, persist,
 };
 
-/// The request.
+/// An EndTxn request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct EndTxn {
-    /// Version of the request, 0 to 5. From 5 on the epoch grows with every transaction.
+    /// The API version, 0 to 5. From version 5, every transaction bumps the epoch (KIP-890).
     pub version: i16,
-    /// Producer id and epoch of the session.
+    /// The request's producer ID and epoch.
     pub session: Session,
-    /// COMMIT, or ABORT.
+    /// `true` to commit, `false` to abort.
     pub commit: bool,
-    /// Who asks.
+    /// The client that sent the request.
     pub client: Option<Client>,
 }
 
-/// What the session goes on with; `None` below version 5.
+/// The producer ID and epoch for the next transaction; `None` below version 5.
 pub type EndReply = Option<Session>;
 
-/// Who aborts, and why.
+/// The cause of an abort and the client to record with it.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Doing<'a> {
     pub(super) cause: Cause,
     pub(super) client: Option<&'a Client>,
 }
 
-/// Ends a transaction.
+/// Handles EndTxn: decides to commit or abort, or recognizes a retry.
 pub fn end_txn(entry: Option<&TxnEntry>, request: &EndTxn, ctx: &Ctx) -> Decision<EndReply> {
     let Some(entry) = entry else {
         return Decision::Refuse(TxnError::InvalidProducerIdMapping);
@@ -46,14 +46,14 @@ pub fn end_txn(entry: Option<&TxnEntry>, request: &EndTxn, ctx: &Ctx) -> Decisio
         return retried(entry, request.commit);
     }
     match check_session(entry, pid, epoch, false) {
-        // Nobody has the epoch of a last fence.
+        // `i16::MAX` only fences a retired producer ID; no producer is given that epoch.
         Ok(()) if epoch.0 > EPOCH_LAST => Decision::Refuse(TxnError::ProducerFenced),
         Ok(()) => end_v2(entry, request, ctx),
         Err(error) => Decision::Refuse(error),
     }
 }
 
-/// The epoch stays: a repeat can't be told from the request.
+/// EndTxn below version 5. The epoch is not bumped, so a retry looks like the original request.
 fn end_v1(entry: &TxnEntry, request: &EndTxn, ctx: &Ctx) -> Decision<EndReply> {
     let Session { pid, epoch } = request.session;
     if let Err(error) = check_session(entry, pid, epoch, request.version < 2) {
@@ -75,12 +75,13 @@ fn end_v1(entry: &TxnEntry, request: &EndTxn, ctx: &Ctx) -> Decision<EndReply> {
     }
 }
 
-/// A request that carries the current epoch.
+/// EndTxn from version 5 (transaction protocol 2), for a request with the current epoch.
 fn end_v2(entry: &TxnEntry, request: &EndTxn, ctx: &Ctx) -> Decision<EndReply> {
     match (entry.state.prepared(), entry.record_epoch) {
-        // Decided by a request of an older version, which left the epoch.
+        // An EndTxn below version 5 made the decision and did not bump the epoch.
         (Some(decided), None) => return joined(decided == request.commit),
-        // The epoch was told by an answer that a crash outran.
+        // The client already has the bumped epoch: the coordinator responded, then crashed before
+        // it saved Complete*.
         (Some(_), Some(_)) => {
             return Decision::Wait(GATE_WAIT_MS, TxnError::ConcurrentTransactions);
         }
@@ -90,7 +91,7 @@ fn end_v2(entry: &TxnEntry, request: &EndTxn, ctx: &Ctx) -> Decision<EndReply> {
         if request.commit {
             return Decision::Refuse(TxnError::InvalidTxnState);
         }
-        // It would begin a new cycle.
+        // This abort counts as a new transaction, so the previous one must finish (`INV-T2`).
         if entry.is_gated() {
             return Decision::Wait(GATE_WAIT_MS, TxnError::ConcurrentTransactions);
         }
@@ -121,7 +122,7 @@ fn end_v2(entry: &TxnEntry, request: &EndTxn, ctx: &Ctx) -> Decision<EndReply> {
     persist(entry.state, next, fences, Cause::Client, ctx, then)
 }
 
-/// Whether the request carries the session before the present one.
+/// Whether the request carries the producer ID and epoch from just before the last bump.
 fn is_retry(entry: &TxnEntry, session: Session) -> bool {
     let before = i32::from(entry.epoch.0) - 1;
     let same =
@@ -131,9 +132,9 @@ fn is_retry(entry: &TxnEntry, session: Session) -> bool {
     same || rotated
 }
 
-/// A request whose answer was lost, or of a session that was fenced meanwhile.
+/// Handles a request with the previous epoch: its response was lost, or its producer was fenced.
 fn retried(entry: &TxnEntry, commit: bool) -> Decision<EndReply> {
-    // Otherwise the epoch is another session's, or that of a fence, which nobody gets.
+    // Never return an epoch that belongs to another producer instance or only serves as a fence.
     let is_its_own = entry.last_epoch.is_some() && entry.epoch.0 <= EPOCH_LAST;
     match (entry.state.prepared(), entry.state.completed()) {
         (Some(decided), _) => joined(decided == commit),
@@ -146,7 +147,8 @@ fn retried(entry: &TxnEntry, commit: bool) -> Decision<EndReply> {
     }
 }
 
-/// A repeat of a decision waits for what it caused. Clients take 48 for fatal: never here.
+/// Handles EndTxn in Prepare*. A retry of the `same` decision waits for the markers. The opposite
+/// one gets `CONCURRENT_TRANSACTIONS (51)`, as clients treat `INVALID_TXN_STATE (48)` as fatal.
 fn joined(same: bool) -> Decision<EndReply> {
     if same {
         Decision::Wait(END_WAIT_MS, TxnError::CoordinatorNotAvailable)
@@ -155,8 +157,8 @@ fn joined(same: bool) -> Decision<EndReply> {
     }
 }
 
-/// Aborts an open transaction at the next epoch, which is that of its markers: what comes of its
-/// session afterwards is stale everywhere.
+/// Aborts an open transaction and bumps the epoch. The markers carry the new epoch, and a fence
+/// makes every partition reject later batches with the old one.
 pub(super) fn abort_open<R>(
     entry: &TxnEntry,
     doing: Doing<'_>,
@@ -176,7 +178,8 @@ pub(super) fn abort_open<R>(
     persist(entry.state, next, fences, doing.cause, ctx, then)
 }
 
-/// The entry at the next epoch. `None`: it is the last one, and a producer id is needed.
+/// Bumps the entry's epoch. Returns `None` if the epochs are exhausted and `ctx` has no spare
+/// producer ID to rotate to.
 fn raised(mut next: TxnEntry, version: i8, ctx: &Ctx) -> Option<TxnEntry> {
     if version >= 2 && next.epoch.0 >= EPOCH_LAST {
         next.next_pid = Some(ctx.spare?);
@@ -190,7 +193,7 @@ fn raised(mut next: TxnEntry, version: i8, ctx: &Ctx) -> Option<TxnEntry> {
     Some(next)
 }
 
-/// The producer id that is given up is fenced for good.
+/// If the producer ID is being rotated, returns the fence that retires it permanently.
 fn last_fence(next: &TxnEntry) -> Vec<Fence> {
     let fence = next.next_pid.map(|_| Fence {
         pid: next.pid,

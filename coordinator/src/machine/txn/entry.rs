@@ -1,4 +1,4 @@
-//! What a coordinator keeps of one transactional id.
+//! The coordinator's state for one transactional ID.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,17 +9,17 @@ use uuid::Uuid;
 
 /// Partitions by topic.
 pub type TopicPartitions = BTreeMap<Arc<str>, BTreeSet<i32>>;
-/// The ids that topics had when they were named.
+/// Topic IDs by name, as they were when the topics were added to the transaction.
 pub type TopicIds = BTreeMap<Arc<str>, Uuid>;
-/// Group ids.
+/// Consumer group IDs.
 pub type Groups = BTreeSet<Arc<str>>;
 
-/// The highest epoch that is handed out; the next is that of a last fence.
+/// The highest epoch given to a producer. `i16::MAX` is reserved to fence a retired producer ID.
 pub const EPOCH_LAST: i16 = i16::MAX - 1;
-/// What an entry without a usable timeout counts as, ms (`transaction.timeout.ms`).
+/// The `transaction.timeout.ms` assumed for an entry that has no valid timeout.
 pub const TIMEOUT_DEFAULT_MS: i32 = 60_000;
 
-/// The state of a transactional id, as Kafka names them.
+/// The state of a transactional ID, with Kafka's names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum TxnState {
     /// No transaction since the last InitProducerId.
@@ -27,13 +27,13 @@ pub enum TxnState {
     Empty,
     /// A transaction is open.
     Ongoing,
-    /// It is decided to commit; markers are owed.
+    /// The commit is decided; markers are pending.
     PrepareCommit,
-    /// It is decided to abort; markers are owed.
+    /// The abort is decided; markers are pending.
     PrepareAbort,
-    /// The last one has committed.
+    /// The last transaction committed.
     CompleteCommit,
-    /// The last one has aborted.
+    /// The last transaction aborted.
     CompleteAbort,
 }
 
@@ -48,7 +48,7 @@ impl TxnState {
         Self::CompleteAbort,
     ];
 
-    /// Kafka's name of it, as on the wire and in files.
+    /// Kafka's name for the state, used on the wire and in files.
     pub fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -60,12 +60,12 @@ impl TxnState {
         }
     }
 
-    /// The state of a name.
+    /// Parses a name returned by [`Self::name`].
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|state| state.name() == name)
     }
 
-    /// The direction in which a decided transaction goes; `None` if its markers are not owed.
+    /// In Prepare*, whether the decision is to commit; `None` in other states.
     pub fn prepared(self) -> Option<bool> {
         match self {
             Self::PrepareCommit => Some(true),
@@ -74,7 +74,7 @@ impl TxnState {
         }
     }
 
-    /// The direction in which the last transaction went; `None` in other states.
+    /// In Complete*, whether the transaction committed; `None` in other states.
     pub fn completed(self) -> Option<bool> {
         match self {
             Self::CompleteCommit => Some(true),
@@ -100,90 +100,90 @@ impl TxnState {
     }
 }
 
-/// Who asks, for people who look at a transaction.
+/// The client that sent a request, recorded for operators who inspect a transaction.
 #[derive(
     Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default, serde::Serialize, serde::Deserialize,
 )]
 pub struct Client {
     /// `client.id`.
     pub id: Arc<str>,
-    /// Address of its connection.
+    /// The remote address of its connection.
     pub address: Arc<str>,
-    /// Name and version of its software; may be empty.
+    /// The client software's name and version; may be empty.
     pub software: Arc<str>,
 }
 
-/// What one broker still has to confirm of a decided transaction.
+/// One broker's share of a decided transaction: the markers and offset decisions to write.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct OwedEntry {
-    /// Partitions whose marker is queued.
+    /// Partitions that need a marker.
     pub partitions: TopicPartitions,
-    /// The ids of their topics.
+    /// The IDs of their topics.
     pub topic_ids: TopicIds,
-    /// Groups whose decision is queued.
+    /// Groups whose staged offsets must be committed or dropped.
     pub groups: Groups,
 }
 
-/// Markers and group decisions that are queued at other brokers and not yet confirmed.
+/// Markers and offset decisions that are queued at other brokers and not yet confirmed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Owed {
-    /// Number of the transaction.
+    /// The transaction's sequence number.
     pub txn_seq: u64,
-    /// Its producer.
+    /// The transaction's producer ID.
     pub producer_id: ProducerId,
-    /// The epoch that its records carry; it names the queue entries.
+    /// The epoch of its records, which is part of each marker queue entry's name.
     pub record_epoch: ProducerEpoch,
-    /// The epoch that its markers carry.
+    /// The epoch of its markers.
     pub marker_epoch: ProducerEpoch,
-    /// The decision.
+    /// `true` for a commit, `false` for an abort.
     pub commit: bool,
-    /// What each broker owes.
+    /// The pending work of each broker.
     pub entries: BTreeMap<BrokerId, OwedEntry>,
 }
 
-/// The state of one transactional id.
+/// The state of one transactional ID.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TxnEntry {
-    /// Its producer id.
+    /// The current producer ID.
     pub pid: ProducerId,
-    /// The epoch of its current session, or of the markers in Prepare*.
+    /// The current producer epoch. In Prepare*, the markers carry this epoch.
     pub epoch: ProducerEpoch,
-    /// The epoch before, where a request that carries it is a retry.
+    /// The previous epoch, if a request that carries it counts as a retry.
     pub last_epoch: Option<ProducerEpoch>,
-    /// In Prepare* the epoch that the records carry, where the markers carry a higher one.
+    /// In Prepare*, the epoch of the records, if the markers carry a higher one.
     pub record_epoch: Option<ProducerEpoch>,
-    /// The producer id before the last rotation.
+    /// The producer ID that was replaced when its epochs were exhausted.
     pub prev_pid: Option<ProducerId>,
-    /// The producer id that Complete* takes over: the epoch is exhausted.
+    /// The producer ID that takes effect in Complete*, because the epochs of `pid` are exhausted.
     pub next_pid: Option<ProducerId>,
-    /// The state.
+    /// The transaction state.
     pub state: TxnState,
     /// Partitions of the open or decided transaction.
     pub partitions: TopicPartitions,
-    /// The ids of their topics, where they are known.
+    /// The IDs of their topics, if known.
     pub topic_ids: TopicIds,
-    /// Groups of it.
+    /// Consumer groups of the open or decided transaction.
     pub groups: Groups,
-    /// When it began, ms since the Unix epoch; kept in Complete*.
+    /// When the transaction began, in ms since the Unix epoch; kept in Complete*.
     pub start_ms: Option<i64>,
-    /// Its timeout, ms.
+    /// The transaction timeout, in ms.
     pub timeout_ms: i32,
-    /// Number of the last transaction that began; 0 before the first.
+    /// The sequence number of the latest transaction; 0 before the first.
     pub txn_seq: u64,
-    /// The last change, ms since the Unix epoch.
+    /// The time of the last transition, in ms since the Unix epoch.
     pub last_update_ms: i64,
-    /// Who asked for the last change.
+    /// The client that last changed the entry.
     pub client: Option<Client>,
-    /// The slot's epoch under which the last decision was made.
+    /// The slot's owner epoch when the last commit or abort was decided.
     pub coordinator_epoch: Option<i32>,
-    /// Transaction protocol of the last request: 2 if the epoch grows with every transaction.
+    /// The transaction protocol version last used. Version 2 bumps the epoch per transaction.
     pub txn_version: i8,
-    /// What other brokers still have to confirm.
+    /// Markers and offset decisions that other brokers have not yet confirmed.
     pub owed: Vec<Owed>,
 }
 
 impl TxnEntry {
-    /// An id that nothing is known of.
+    /// The entry of a new transactional ID: `Empty`, at epoch 0.
     pub fn new(pid: ProducerId, timeout_ms: i32, now_ms: i64) -> Self {
         Self {
             pid,
@@ -207,12 +207,12 @@ impl TxnEntry {
         }
     }
 
-    /// Whether other brokers still have to confirm a decision.
+    /// Whether other brokers have yet to confirm a marker or offset decision.
     pub fn owes(&self) -> bool {
         !self.owed.is_empty()
     }
 
-    /// Whether a decision waits for other brokers: nothing new may begin.
+    /// Whether a new transaction or session must wait for other brokers to confirm (`INV-T2`).
     pub fn is_gated(&self) -> bool {
         self.owes() && !planted(Fault::GateLeftOut)
     }

@@ -1,6 +1,6 @@
-//! Why a request of a transaction is refused. Numbers are chosen at the wire.
+//! Reasons to reject a transactional request. The gateway maps them to Kafka's error codes.
 
-/// A reason, by Kafka's name of it.
+/// A reason for rejection, named after Kafka's error where one exists.
 #[derive(
     Debug,
     Clone,
@@ -14,49 +14,49 @@
     serde::Deserialize,
 )]
 pub enum TxnError {
-    /// The request contradicts itself, or asks for more than a transaction can have.
+    /// The request is inconsistent, or exceeds a transaction's limits in an older API version.
     #[error("the request is invalid")]
     InvalidRequest,
-    /// The transaction would have more partitions or groups than one may have; its client can
-    /// abort it and go on.
+    /// The transaction would have too many partitions or groups. The client receives
+    /// `TRANSACTION_ABORTABLE (120)`, so it can abort and continue.
     #[error("the transaction would exceed the maximum number of partitions or groups")]
     TooLarge,
     /// The timeout is not positive, or above `transaction.max.timeout.ms`.
     #[error("the transaction timeout must be positive and at most transaction.max.timeout.ms")]
     InvalidTransactionTimeout,
-    /// A transaction of this id is not finished; retriable.
+    /// The previous transaction of this ID has not finished; retriable.
     #[error("another transaction with this transactional id is still in progress")]
     ConcurrentTransactions,
-    /// A newer session has taken the id over.
+    /// A newer producer, a timeout or an abort has bumped the epoch.
     #[error("the producer epoch is outdated: a newer producer, a timeout or an abort fenced it")]
     ProducerFenced,
-    /// The same, as older versions of requests and other APIs call it.
+    /// [`Self::ProducerFenced`] for APIs and versions that have no `PRODUCER_FENCED (90)`.
     #[error("the producer epoch is not the current epoch")]
     InvalidProducerEpoch,
-    /// The request does not fit the state of the transaction.
+    /// The request is not valid in the transaction's current state.
     #[error("the request is not valid in the transaction's current state")]
     InvalidTxnState,
-    /// The id is unknown, or has another producer id.
+    /// The transactional ID is unknown, or has a different producer ID.
     #[error("the transactional id is unknown or is assigned a different producer id")]
     InvalidProducerIdMapping,
-    /// What Kafka answers to a claim of another epoch when the epoch is exhausted.
+    /// As in Kafka: the epoch is exhausted and InitProducerId specifies a different one.
     #[error("the producer epoch is exhausted and the request specifies a different epoch")]
     UnknownServerError,
     /// The slot is being taken over; retriable.
     #[error("the transaction coordinator is still loading")]
     CoordinatorLoading,
-    /// It can't be served now; retriable.
+    /// The coordinator cannot serve the request now; retriable.
     #[error("the transaction coordinator is not available")]
     CoordinatorNotAvailable,
-    /// Another broker coordinates the id.
+    /// Another broker coordinates the transactional ID.
     #[error("this broker is not the coordinator for the transactional id")]
     NotCoordinator,
 }
 
 impl TxnError {
-    /// How a request that knows no fencing says it: InitProducerId below version 4,
-    /// AddPartitionsToTxn, AddOffsetsToTxn and EndTxn below version 2, Produce and TxnOffsetCommit
-    /// always.
+    /// If `old`, replaces `PRODUCER_FENCED (90)` with `INVALID_PRODUCER_EPOCH (47)`. This applies
+    /// to InitProducerId below version 4; AddPartitionsToTxn, AddOffsetsToTxn and EndTxn below
+    /// version 2; and every version of Produce and TxnOffsetCommit.
     pub(super) fn of_old(self, old: bool) -> Self {
         if old && self == Self::ProducerFenced {
             Self::InvalidProducerEpoch

@@ -1,4 +1,4 @@
-//! InitProducerId of a transactional id.
+//! InitProducerId for a transactional ID: bumps the epoch and fences the previous producer.
 
 use store_adapter::fault::{Fault, planted};
 use store_adapter::ids::{ProducerEpoch, ProducerId};
@@ -9,37 +9,37 @@ use super::{
     TxnState, is_next, persist,
 };
 
-/// A producer id and epoch.
+/// A producer ID and epoch, which together identify a producer session.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
 )]
 pub struct Session {
-    /// Producer id.
+    /// The producer ID.
     pub pid: ProducerId,
-    /// Producer epoch.
+    /// The producer epoch.
     pub epoch: ProducerEpoch,
 }
 
-/// What a new session gets.
+/// The producer ID and epoch that InitProducerId returns.
 pub type InitReply = Session;
 
-/// The request.
+/// An InitProducerId request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct InitProducerId {
-    /// Version of the request, 0 to 5.
+    /// The API version, 0 to 5.
     pub version: i16,
-    /// The transactional id is the empty string.
+    /// Whether the transactional ID is the empty string.
     pub id_is_empty: bool,
     /// `transaction.timeout.ms`.
     pub timeout_ms: i32,
-    /// What the client claims to be (version 3 and later); -1 for none.
+    /// The client's current producer ID and epoch (version 3 and later); both -1 if it has none.
     pub claimed: Session,
-    /// Who asks.
+    /// The client that sent the request.
     pub client: Option<Client>,
 }
 
 impl InitProducerId {
-    /// The claim, or that it is half of one.
+    /// The client's current producer ID and epoch, if any. It is an error to specify only one.
     fn claim(&self) -> Result<Option<Session>, TxnError> {
         match (self.claimed.pid.0, self.claimed.epoch.0) {
             (-1, -1) => Ok(None),
@@ -49,7 +49,7 @@ impl InitProducerId {
     }
 }
 
-/// A new session, or one that goes on (KIP-360).
+/// Handles InitProducerId: starts a new session, or bumps an existing producer's epoch (KIP-360).
 pub fn init_producer_id(
     entry: Option<&TxnEntry>,
     request: &InitProducerId,
@@ -75,7 +75,7 @@ pub fn init_producer_id(
     }
 }
 
-/// An id that is not known: whatever is claimed, it gets a producer id of its own.
+/// Gives an unknown transactional ID a fresh producer ID, ignoring any in the request.
 fn first(request: &InitProducerId, ctx: &Ctx) -> Decision<InitReply> {
     let Some(pid) = ctx.spare else {
         return Decision::NeedsId;
@@ -107,7 +107,7 @@ fn begin(
         return Decision::Wait(GATE_WAIT_MS, TxnError::ConcurrentTransactions);
     }
     if entry.state == TxnState::Ongoing && !planted(Fault::RejoinWithoutAbort) {
-        // Raising the epoch alone would let the new session commit what a dead one has written.
+        // Abort first, or the new producer could commit records that the old one wrote.
         let then = Then::AskAgain(TxnError::ConcurrentTransactions);
         let doing = Doing {
             cause: Cause::NewSession,
@@ -122,7 +122,7 @@ fn begin(
     }
 }
 
-/// The session that begins.
+/// The entry's producer IDs and epochs after InitProducerId.
 #[derive(Debug, Clone, Copy)]
 struct Raised {
     session: Session,
@@ -130,7 +130,8 @@ struct Raised {
     prev_pid: Option<ProducerId>,
 }
 
-/// The rules of epochs. `None`: a producer id is needed.
+/// Chooses the next epoch, rotating the producer ID if its epochs are exhausted. Returns `None` if
+/// that needs a spare producer ID and `ctx` has none.
 fn raise(entry: &TxnEntry, claim: Option<Session>, ctx: &Ctx) -> Result<Option<Raised>, TxnError> {
     let current = claim.is_none_or(|c| c.pid == entry.pid && c.epoch == entry.epoch);
     if entry.epoch.0 >= EPOCH_LAST {
@@ -151,7 +152,7 @@ fn raise(entry: &TxnEntry, claim: Option<Session>, ctx: &Ctx) -> Result<Option<R
         let epoch = ProducerEpoch(entry.epoch.0 + 1);
         (epoch, claim.map(|_| entry.epoch))
     } else if claim.is_some_and(|claim| is_last(entry, claim)) {
-        // The answer to this very request was lost.
+        // A retry after a lost response: return the same epoch again.
         (entry.epoch, entry.last_epoch)
     } else {
         return Err(TxnError::ProducerFenced);
@@ -166,8 +167,8 @@ fn raise(entry: &TxnEntry, claim: Option<Session>, ctx: &Ctx) -> Result<Option<R
     }))
 }
 
-/// Whether a claim is the session before the present one: of the producer id before, if the epoch
-/// began anew with another.
+/// Whether `claim` is the session before the current one. Right after a rotation, that session has
+/// the previous producer ID.
 fn is_last(entry: &TxnEntry, claim: Session) -> bool {
     let rotated = entry.last_epoch.is_some_and(|last| last > entry.epoch);
     let pid = if rotated {
@@ -202,7 +203,7 @@ fn settle(
                 epoch: raised.session.epoch,
             });
         }
-        // Whoever gave the last one up may have ended before it published.
+        // Publish the retired ID's fence again, in case of a crash right after the rotation.
         fences.extend(entry.prev_pid.map(|pid| Fence {
             pid,
             epoch: ProducerEpoch(i16::MAX),

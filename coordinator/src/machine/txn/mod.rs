@@ -1,9 +1,10 @@
-//! The coordinator's decisions on one transactional id, one pure function a request.
+//! The transaction coordinator's state machine for one transactional ID: one pure function per
+//! request.
 //!
-//! A decision says what is to be written; only when that is durable may its effects run and its
-//! answer leave. Effects are not part of it: what a state still has to do is derived from the state
-//! ([`owed_by`], [`plan`]), by the request that decided, its retries, the reconcile pass and a new
-//! coordinator alike. Everything here may be done twice.
+//! Each function returns a [`Decision`]. Its change must be durable before any marker is written or
+//! the response is sent (`INV-T1`). Markers are not part of the decision: they are derived from the
+//! state ([`owed_by`], [`plan`]). The original request, its retries, the reconcile pass and a new
+//! coordinator therefore finish a transaction the same way. Every step is safe to repeat.
 
 mod add;
 mod dispatch;
@@ -44,46 +45,46 @@ pub use server::{abort, complete, expire, is_expired, is_overdue, time_out};
 pub use shown::{Outline, Shown, merge, outline, producers, shown, undecided};
 pub use trace::{Trace, Traces, Written};
 
-/// How long a request may wait for a transaction that is not finished, ms: clients come back only
-/// after 20 to 100 ms.
+/// How long a request may wait for the previous transaction to finish, in ms. Waiting is faster
+/// than returning an error, because clients back off for 20 to 100 ms before they retry.
 pub const GATE_WAIT_MS: u64 = 100;
-/// How long EndTxn may wait for its markers, ms.
+/// How long EndTxn may wait for its markers, in ms.
 pub const END_WAIT_MS: u64 = 2_000;
 
-/// What a decision is made with, besides the entry.
+/// The inputs of a decision other than the entry and the request.
 #[derive(Debug, Clone, Copy)]
 pub struct Ctx {
-    /// The time, ms since the Unix epoch.
+    /// The current time, in ms since the Unix epoch.
     pub now_ms: i64,
-    /// The epoch by which the slot is owned: the coordinator epoch of markers.
+    /// The slot's owner epoch, which markers carry as their coordinator epoch.
     pub slot_epoch: i32,
-    /// The finalized `transaction.version`, 0 to 2: decides what the coordinator starts itself.
+    /// The finalized `transaction.version`, 0 to 2. Aborts that the coordinator starts use it.
     pub version: i8,
     /// `transaction.max.timeout.ms`.
     pub max_timeout_ms: i32,
-    /// A producer id that nobody ever had; unused ones are lost.
+    /// A fresh producer ID, in case the decision needs one. It is discarded if not used.
     pub spare: Option<ProducerId>,
 }
 
 /// Why a transition happened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Cause {
-    /// The client asked for it.
+    /// The client requested it.
     Client,
-    /// A new session began while a transaction was open.
+    /// InitProducerId arrived while a transaction was open.
     NewSession,
     /// The transaction was open for longer than its timeout.
     Reaper,
-    /// An administrator asked for it.
+    /// An administrator aborted the transaction.
     Admin,
-    /// Every marker and decision is durable, or queued durably.
+    /// Every marker and offset decision is durable, or durably queued for another broker.
     Finished,
-    /// Nobody used the id for `transactional.id.expiration.ms`.
+    /// The transactional ID was idle for `transactional.id.expiration.ms`.
     Expired,
 }
 
 impl Cause {
-    /// As the history shows it.
+    /// The name used in the transaction history.
     pub fn name(self) -> &'static str {
         match self {
             Self::Client => "client",
@@ -96,86 +97,86 @@ impl Cause {
     }
 }
 
-/// A line of the history.
+/// One record of the transaction history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Transition {
-    /// When, ms since the Unix epoch.
+    /// The time of the transition, in ms since the Unix epoch.
     pub at_ms: i64,
-    /// The producer id afterwards.
+    /// The producer ID after the transition.
     pub pid: ProducerId,
-    /// The epoch afterwards.
+    /// The producer epoch after the transition.
     pub epoch: ProducerEpoch,
-    /// Number of the last transaction.
+    /// The sequence number of the latest transaction.
     pub txn_seq: u64,
-    /// The state before.
+    /// The previous state.
     pub from: TxnState,
-    /// The state afterwards.
+    /// The new state.
     pub to: TxnState,
-    /// Why.
+    /// The reason for the transition.
     pub cause: Cause,
-    /// Who asked.
+    /// The client that last changed the entry.
     pub client: Option<Client>,
-    /// Partitions of the transaction.
+    /// The partitions in the transaction.
     pub partitions: TopicPartitions,
-    /// Groups of it.
+    /// The consumer groups in the transaction.
     pub groups: Groups,
 }
 
-/// Data batches of a producer below an epoch are to be refused everywhere.
+/// Tells every partition to reject a producer's data batches below an epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Fence {
     /// The producer.
     pub pid: ProducerId,
-    /// The lowest epoch that is still good.
+    /// The lowest epoch that is still accepted.
     pub epoch: ProducerEpoch,
 }
 
-/// What is to be written.
+/// A state change to persist.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
-    /// The entry afterwards; `None` removes the id.
+    /// The new entry; `None` removes the transactional ID.
     pub next: Option<TxnEntry>,
-    /// To be published, durably, behind the write and before the answer.
+    /// Fences to publish durably after the entry is written and before the response (`INV-T4`).
     pub fences: Vec<Fence>,
-    /// For the history, once it is durable.
+    /// The history record to append once the change is durable.
     pub transition: Option<Transition>,
 }
 
-/// When and what is answered to a request whose change is durable.
+/// How to respond to a request once its change is durable.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Then<R> {
-    /// Now.
+    /// Respond immediately.
     Answer(R),
-    /// When the decision has been carried out; the error after [`END_WAIT_MS`].
+    /// Respond when the transaction is complete, or with the error after [`END_WAIT_MS`].
     Finish(R, TxnError),
-    /// The request is decided on anew when the decision has been carried out; the error after
+    /// Evaluate the request again when the transaction is complete, or respond with the error after
     /// [`GATE_WAIT_MS`].
     AskAgain(TxnError),
 }
 
-/// What becomes of a request.
+/// The result of evaluating a request against an entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Decision<R> {
-    /// Answered, nothing changes.
+    /// Respond without changing the state.
     Answer(R),
-    /// Refused, nothing changes.
+    /// Reject the request without changing the state.
     Refuse(TxnError),
-    /// First this is made durable.
+    /// Make the change durable, then respond as specified.
     Persist(Box<Change>, Then<R>),
-    /// It is decided on anew when the state has moved; the error after so many ms.
+    /// Evaluate the request again when the state changes, or fail after this many ms.
     Wait(u64, TxnError),
-    /// It is decided on anew with [`Ctx::spare`].
+    /// Allocate a producer ID and evaluate the request again with it in [`Ctx::spare`].
     NeedsId,
 }
 
-/// A partition that a request names.
+/// A topic partition named in a request.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub struct Named {
-    /// The topic.
+    /// The topic name.
     pub topic: Arc<str>,
-    /// Its id; `None` if there is no such topic or partition.
+    /// The topic ID; `None` if the topic or partition does not exist.
     pub topic_id: Option<Uuid>,
-    /// The partition.
+    /// The partition index.
     pub partition: i32,
 }
 
@@ -212,12 +213,14 @@ fn persist<R>(
     Decision::Persist(Box::new(change), then)
 }
 
-/// Whether a session was told, by an answer that a crash outran, what Complete* will begin with.
+/// Whether `session` is the rotated producer ID that takes effect in Complete*. A client can hold
+/// it early if EndTxn responded and the coordinator crashed before it saved Complete*.
 fn is_next(entry: &TxnEntry, session: Session) -> bool {
     entry.next_pid == Some(session.pid) && session.epoch.0 == 0
 }
 
-/// The pid and epoch of a request, against the current ones.
+/// Checks a request's producer ID and epoch against the entry. `old` means that the request's API
+/// version has no `PRODUCER_FENCED (90)`.
 fn check_session(
     entry: &TxnEntry,
     pid: ProducerId,

@@ -1,4 +1,4 @@
-//! What the coordinator does by itself: finishing, timing out, forgetting.
+//! Transitions that no producer requests: completion, timeout, admin abort and expiration.
 
 use store_adapter::ids::ProducerEpoch;
 
@@ -9,9 +9,10 @@ use super::{
     dispatch, persist, transition,
 };
 
-/// Takes a decided transaction to Complete*, when every marker and decision of `plan` is durable
-/// here, or queued durably at another broker: those stay owed. `None` where nothing is decided, or
-/// something has no home yet.
+/// Moves a decided transaction to Complete*. Call it once every marker and offset decision in
+/// `plan` is durable here or durably queued for another broker; the queued ones stay pending in
+/// [`TxnEntry::owed`]. Returns `None` outside Prepare*, or if a partition or group has no known
+/// owner.
 pub fn complete(entry: &TxnEntry, plan: &Plan, ctx: &Ctx) -> Option<Change> {
     let decided = dispatch::owed_by(entry)?;
     if !plan.homeless.is_empty() {
@@ -40,15 +41,15 @@ pub fn complete(entry: &TxnEntry, plan: &Plan, ctx: &Ctx) -> Option<Change> {
     })
 }
 
-/// Whether a transaction has been open for longer than its timeout. One whose beginning is not
-/// known has.
+/// Whether a transaction has been open for longer than its timeout. An open transaction with no
+/// start time counts as timed out.
 pub fn is_overdue(entry: &TxnEntry, now_ms: i64) -> bool {
     let start_ms = entry.start_ms.unwrap_or(0);
     let end_ms = start_ms.saturating_add(entry.timeout_ms.into());
     entry.state == TxnState::Ongoing && end_ms < now_ms
 }
 
-/// Aborts a transaction that is overdue; whether it is.
+/// Aborts the transaction if it has timed out. The result is whether it had.
 pub fn time_out(entry: &TxnEntry, ctx: &Ctx) -> Decision<bool> {
     if !is_overdue(entry, ctx.now_ms) {
         return Decision::Answer(false);
@@ -61,10 +62,11 @@ pub fn time_out(entry: &TxnEntry, ctx: &Ctx) -> Decision<bool> {
     abort_open(entry, doing, ctx, then)
 }
 
-/// Aborts an open transaction because an administrator asks for it, as the reaper would: its
-/// session is fenced, and its client hears so. `expected` and `txn_seq` are the session and the
-/// number of the transaction that the administrator looked at; with another one nothing happens:
-/// the next transaction of a session may have the same epoch.
+/// Aborts an open transaction for an administrator and fences its producer, as a timeout would.
+///
+/// `expected` and `txn_seq` identify the transaction that the administrator inspected, and a
+/// mismatch rejects the request. Both are needed because consecutive transactions may share an
+/// epoch.
 pub fn abort(
     entry: Option<&TxnEntry>,
     expected: Option<Session>,
@@ -96,15 +98,15 @@ pub fn abort(
     abort_open(entry, doing, ctx, then)
 }
 
-/// Whether nobody has used an id for `expiration_ms`, and nothing of it is open or owed.
+/// Whether a transactional ID has been idle for `expiration_ms`, with nothing open or pending.
 pub fn is_expired(entry: &TxnEntry, now_ms: i64, expiration_ms: i64) -> bool {
     let idle = entry.state == TxnState::Empty || entry.state.completed().is_some();
     let age_ms = now_ms.saturating_sub(entry.last_update_ms);
     idle && !entry.is_gated() && age_ms >= expiration_ms
 }
 
-/// Forgets an id that has expired. Numbers of transactions count within a producer id, which is
-/// never given out again, so a later life of the name may begin with any.
+/// Removes an expired transactional ID. Its sequence number need not be kept: sequence numbers are
+/// scoped to a producer ID, and producer IDs are never reused.
 pub fn expire(entry: &TxnEntry, expiration_ms: i64, ctx: &Ctx) -> Decision<()> {
     if !is_expired(entry, ctx.now_ms, expiration_ms) {
         return Decision::Answer(());

@@ -1,27 +1,27 @@
-//! A transactional id as people and tools are shown it.
+//! The view of a transactional ID that is reported to operators and admin tools.
 
 use store_adapter::fault::{Fault, planted};
 use store_adapter::ids::{ProducerEpoch, ProducerId};
 
 use super::{Groups, Owed, TopicPartitions, TxnEntry, TxnState};
 
-/// What is shown in lists: nothing that has to be copied.
+/// A summary for listings. It omits partitions and groups, so it needs no allocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Outline {
-    /// The producer of the transaction.
+    /// The transaction's producer ID.
     pub pid: ProducerId,
-    /// Its epoch; in Prepare* that of the markers.
+    /// The producer epoch; in Prepare*, the epoch of the markers.
     pub epoch: ProducerEpoch,
-    /// The state.
+    /// The reported state.
     pub state: TxnState,
     /// When the transaction began, ms since the Unix epoch.
     pub start_ms: Option<i64>,
 }
 
-/// The same as [`shown`] has it.
+/// Summarizes an entry by the same rules as [`shown`].
 pub fn outline(entry: &TxnEntry) -> Outline {
     let (pid, epoch, state) = match owed(entry) {
-        // Nothing new begins behind the gate: what the slot has besides is over.
+        // No new transaction begins while markers are pending (`INV-T2`), so this is the latest.
         Some(owed) => (
             owed.producer_id,
             owed.marker_epoch,
@@ -37,33 +37,34 @@ pub fn outline(entry: &TxnEntry) -> Outline {
     }
 }
 
-/// What other brokers still have to do, unless the simulation wants to see it left out.
+/// The work pending at other brokers, unless the simulation has planted a fault that hides it.
 fn owed(entry: &TxnEntry) -> Option<&Owed> {
     let owed = entry.owed.first();
     owed.filter(|_| !planted(Fault::OwedNotShown))
 }
 
-/// What is shown.
+/// The full description of a transactional ID.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shown {
-    /// The producer of the transaction.
+    /// The transaction's producer ID.
     pub pid: ProducerId,
-    /// Its epoch; in Prepare* that of the markers.
+    /// The producer epoch; in Prepare*, the epoch of the markers.
     pub epoch: ProducerEpoch,
-    /// The state.
+    /// The reported state.
     pub state: TxnState,
     /// When the transaction began, ms since the Unix epoch.
     pub start_ms: Option<i64>,
-    /// Its timeout, ms.
+    /// The transaction timeout, in ms.
     pub timeout_ms: i32,
-    /// Partitions that are open, or whose marker is owed.
+    /// Partitions in the open transaction, or with a pending marker.
     pub partitions: TopicPartitions,
-    /// Groups whose offsets are staged, or whose decision is owed.
+    /// Groups in the open transaction, or with a pending offset decision.
     pub groups: Groups,
 }
 
-/// What is shown of an id. As long as another broker owes a marker or decision the transaction is
-/// in Prepare* with what is owed, whatever the slot says: readers still wait for it.
+/// Describes an entry. Until other brokers confirm their markers and offset decisions, consumers
+/// may still be blocked. The transaction is therefore reported as Prepare*, with the pending
+/// partitions and groups, even though its stored state is Complete*.
 pub fn shown(entry: &TxnEntry) -> Shown {
     let Outline {
         pid,
@@ -86,7 +87,7 @@ pub fn shown(entry: &TxnEntry) -> Shown {
     }
 }
 
-/// Partitions of a producer's records on which a decision is still to be carried out.
+/// The partitions where a transaction of `pid` is decided but its marker may still be pending.
 pub fn undecided(entry: &TxnEntry, pid: ProducerId) -> TopicPartitions {
     let mut partitions = TopicPartitions::new();
     if entry.pid == pid && entry.state.prepared().is_some() {
@@ -98,13 +99,13 @@ pub fn undecided(entry: &TxnEntry, pid: ProducerId) -> TopicPartitions {
     partitions
 }
 
-/// The producers of whose records something may be undecided.
+/// The producer IDs for which this entry may have pending markers.
 pub fn producers(entry: &TxnEntry) -> impl Iterator<Item = ProducerId> {
     let owed = entry.owed.iter().map(|owed| owed.producer_id);
     owed.chain([entry.pid])
 }
 
-/// Adds partitions to others.
+/// Adds `more` to `partitions`.
 pub fn merge(partitions: &mut TopicPartitions, more: TopicPartitions) {
     for (topic, numbers) in more {
         partitions.entry(topic).or_default().extend(numbers);

@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use store_adapter::ids::ProducerId;
 
-/// Producers that are remembered. Those with the lowest ids are forgotten first.
+/// The maximum number of producers tracked. The lowest producer ID is evicted first.
 const PRODUCERS_MAX: usize = 1024;
 
 /// The time of a write in ms since the Unix epoch, and its offset if it went to a partition.
 pub type Written = (i64, Option<i64>);
 
-/// What one transaction did on a partition or group.
+/// The first and last write of one transaction on a partition or group.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Trace {
@@ -42,12 +42,12 @@ impl Traces {
         self.0.entry(pid).or_default()
     }
 
-    /// Notes the first write of a transaction.
+    /// Records the first write of a transaction.
     pub fn begin(&mut self, pid: ProducerId, first: Written) {
         self.of(pid).open = Some(first);
     }
 
-    /// Notes the end of a transaction. A repeated end changes nothing.
+    /// Records the end of a transaction. A duplicate changes nothing.
     pub fn end(&mut self, pid: ProducerId, txn_seq: Option<u64>, marker: Written) {
         let own = self.of(pid);
         if txn_seq.is_some_and(|seq| own.ended.is_some_and(|(last, _)| seq <= last)) {
@@ -64,7 +64,7 @@ impl Traces {
         self.0.get(&pid)?.open
     }
 
-    /// What is known of a transaction. `is_active` if it is not complete at its coordinator.
+    /// A transaction's trace, if known. `is_active` means its coordinator has not completed it.
     pub fn get(&self, pid: ProducerId, txn_seq: u64, is_active: bool) -> Option<Trace> {
         let own = self.0.get(&pid)?;
         match own.ended {
