@@ -1,4 +1,4 @@
-//! What becomes of a queued group.
+//! The future that [`super::LogStore::submit`] returns.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -8,14 +8,14 @@ use tokio::sync::oneshot;
 
 use super::StoreError;
 
-/// A queued group's outcome.
+/// Resolves when a queued group of operations has committed or failed.
 #[derive(Debug)]
 pub struct Commit {
     outcome: oneshot::Receiver<Result<(), StoreError>>,
 }
 
 impl Commit {
-    /// A commit and the side by which the store resolves it.
+    /// Creates a pending commit and the sender with which the store resolves it.
     pub fn pair() -> (oneshot::Sender<Result<(), StoreError>>, Self) {
         let (resolve, outcome) = oneshot::channel();
         (resolve, Self { outcome })
@@ -34,7 +34,7 @@ impl Future for Commit {
     type Output = Result<(), StoreError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        // A store that ends without an answer may have written the group.
+        // If the store dropped the sender, it may still have written the group.
         Pin::new(&mut self.outcome)
             .poll(cx)
             .map(|outcome| outcome.unwrap_or(Err(StoreError::Uncertain { fenced: false })))

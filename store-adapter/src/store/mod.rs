@@ -1,17 +1,17 @@
-//! The log store: one write primitive, a fenced, ordered, all-or-nothing *group*.
-//! The trait and the types that all stores share belong here; the stores are in `backends`.
+//! The [`LogStore`] trait and the types that all stores share; the stores are in `backends`. The
+//! only write primitive is a *group*: a fenced, ordered, atomic list of appends and trims.
 //!
-//! Guarantees every adapter gives; each sentence is a test of the conformance suite:
-//! 1. A [`Commit`] resolves to `Ok` only when its group survives power loss (or what
-//!    [`Caps::durability`] names).
-//! 2. A group is all-or-nothing within [`Caps::atomic`]; one that crosses it is refused with
+//! Every adapter gives these guarantees, and the conformance suite tests each one:
+//! 1. A [`Commit`] resolves to `Ok` only when its group is durable, as defined by
+//!    [`Caps::durability`].
+//! 2. A group is atomic within [`Caps::atomic`]. A group that exceeds this scope is rejected with
 //!    [`StoreError::Unsupported`], never split.
-//! 3. Per log, groups commit in the order of `submit`; when one fails, those of that log queued
-//!    behind it fail too: no holes.
+//! 3. A log's groups commit in the order of `submit`. If one fails, the later queued groups of that
+//!    log fail too, so the log has no gaps (`INV-P3`).
 //! 4. Nothing is visible to [`LogStore::read`], [`LogStore::bounds`] or [`LogStore::watch`] before
 //!    it is committed.
-//! 5. An append below the acquired epoch, or whose `expect_end` is not the end, changes nothing.
-//! 6. A trim is durable before `Ok`; reads below it are [`StoreError::OutOfRange`] at once.
+//! 5. An append with a stale leader epoch or a wrong `expect_end` changes nothing.
+//! 6. A trim is durable before `Ok`; reads below it then fail with [`StoreError::OutOfRange`].
 //! 7. Bytes read are exactly the bytes appended.
 //! 8. Dropping a [`Commit`] does not cancel its group.
 
@@ -40,13 +40,13 @@ pub use rewrite::{Left, Rewrite, Rewritten, Sieve};
 /// The outcome of a store call.
 pub type StoreFuture<'a, T> = BoxFuture<'a, Result<T, StoreError>>;
 
-/// Why the store did not do it, and whether it may have.
+/// Why a store call failed, and whether it may still have been applied.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
-    /// A higher leader epoch, or another owner of the shard, holds the log. It did not happen.
+    /// A newer leader epoch or shard owner holds the log. Nothing was applied.
     #[error("fenced by a newer leader epoch or shard owner")]
     Fenced,
-    /// `expect_end` was not the end. It did not happen.
+    /// `expect_end` was not the log end offset. Nothing was applied.
     #[error("the append does not start at the log end offset {end}")]
     EndMismatch {
         /// The log's end offset, queued groups included.
@@ -55,55 +55,55 @@ pub enum StoreError {
     /// No such log.
     #[error("the log does not exist")]
     NotFound,
-    /// The offset lies outside the log.
+    /// The offset is outside the log.
     #[error("the offset is outside the log's range of {start} to {end}")]
     OutOfRange {
-        /// First offset of the log.
+        /// The log start offset.
         start: i64,
-        /// Durable end offset.
+        /// The durable log end offset.
         end: i64,
     },
-    /// The batch is larger than the store takes. It did not happen.
+    /// The batch exceeds the store's size limit. Nothing was applied.
     #[error("the batch exceeds the store's limit of {max} bytes")]
     TooLarge {
         /// [`Caps::max_append`].
         max: usize,
     },
-    /// The store cannot be reached or is at its limit; it did not happen and may be tried again.
+    /// The store is unreachable or at its limit. Nothing was applied; retriable.
     #[error("store unavailable: {0}")]
     Unavailable(String),
-    /// It may have happened. Acquire the log again and compare its end before answering.
+    /// The write may have been applied. Reacquire the log and check its end before responding.
     #[error(
         "the outcome of the write is unknown{}",
         if *.fenced { ": the shard has a new owner" } else { "" }
     )]
     Uncertain {
-        /// Whether another owner's claim was the reason.
+        /// Whether the cause was another owner claiming the shard.
         fenced: bool,
     },
-    /// The disk is full. It did not happen.
+    /// The disk is full. Nothing was applied.
     #[error("{path}: no space left")]
     Full {
-        /// What there was no space for.
+        /// The path that could not be written.
         path: String,
     },
-    /// The log cannot be served: its bytes are damaged. Others are not affected.
+    /// The log is corrupt and cannot be served. Other logs are not affected.
     #[error("{path}: {why}")]
     Corrupt {
-        /// Where.
+        /// The location of the corruption.
         path: String,
-        /// What was found.
+        /// A description of the corruption.
         why: String,
     },
     /// The shard is offline until it is opened again.
     #[error("store offline: {0}")]
     Offline(String),
-    /// The store cannot do this at all.
+    /// The store does not support the operation.
     #[error("not supported by the store: {0}")]
     Unsupported(&'static str),
 }
 
-/// Within what a group is all-or-nothing.
+/// The widest scope within which a group of operations is atomic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AtomicScope {
     /// One log.
@@ -116,33 +116,33 @@ pub enum AtomicScope {
     Store,
 }
 
-/// What `Ok` of a commit survives.
+/// The failures that a successful commit survives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Durability {
     /// Nothing: the store is in memory.
     Memory,
-    /// The end of the process (`flush.policy=os`).
+    /// A process crash (`flush.policy=os`).
     OsCache,
     /// Power loss (`flush.policy=fsync`).
     Fsync,
-    /// What the engine's replication gives.
+    /// The failures that the backend's replication covers.
     Replicated,
 }
 
-/// What a store can do.
+/// A store's capabilities.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Caps {
     /// Atomicity of a group.
     pub atomic: AtomicScope,
     /// Largest batch in bytes.
     pub max_append: usize,
-    /// What a commit survives.
+    /// The durability of a commit.
     pub durability: Durability,
     /// Whether several brokers may open the store.
     pub shared: bool,
-    /// Whether [`LogStore::read`] and [`LogStore::read_within`] may be answered by a replica that
-    /// is behind: with fewer batches than are committed, or none, and never with others. Asked
-    /// again, it has caught up with what was committed when it was asked before.
+    /// Whether a lagging replica may serve [`LogStore::read`] and [`LogStore::read_within`]. It may
+    /// return too few batches, or none, but never wrong ones. A retry sees everything that was
+    /// committed before the previous attempt.
     pub reads_lag: bool,
 }
 
@@ -151,13 +151,13 @@ pub struct Caps {
 pub struct Append {
     /// The log.
     pub log: LogId,
-    /// The epoch under which the appender acquired the log.
+    /// The leader epoch with which the caller acquired the log.
     pub epoch: LeaderEpoch,
-    /// Where the appender believes the log to end, its own queued groups included.
+    /// The log end offset that the caller expects, including its own queued groups.
     pub expect_end: i64,
-    /// Time of the append, ms since the Unix epoch; kept beside the batch.
+    /// The append time, in ms since the Unix epoch; stored with the batch.
     pub append_ms: i64,
-    /// The batch, stamped with `expect_end`.
+    /// The batch, with `expect_end` as its base offset.
     pub batch: StampedBatch,
 }
 
@@ -166,19 +166,19 @@ pub struct Append {
 pub enum Op {
     /// Appends a batch.
     Append(Append),
-    /// Moves the log's start forward; never back. The start may not pass the end.
+    /// Advances the log start offset. It never moves back and may not pass the log end offset.
     Trim {
         /// The log.
         log: LogId,
-        /// The epoch under which the caller acquired the log.
+        /// The leader epoch with which the caller acquired the log.
         epoch: LeaderEpoch,
-        /// New first offset.
+        /// The new log start offset.
         start: i64,
     },
 }
 
 impl Op {
-    /// The log that the operation is about.
+    /// The log that the operation applies to.
     pub fn log(&self) -> LogId {
         match self {
             Self::Append(append) => append.log,
@@ -190,18 +190,18 @@ impl Op {
 /// Start and durable end of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Bounds {
-    /// First offset.
+    /// The log start offset.
     pub start: i64,
-    /// Offset behind the last durable record.
+    /// The offset after the last durable record.
     pub end: i64,
 }
 
-/// A log as the store knows it.
+/// A log's entry in [`LogStore::list`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogInfo {
     /// The log.
     pub id: LogId,
-    /// The topic's name at creation, for people.
+    /// The topic's name when the log was created, for display.
     pub name: String,
     /// Its shard.
     pub shard: ShardId,
@@ -209,7 +209,7 @@ pub struct LogInfo {
     pub bounds: Bounds,
 }
 
-/// What `acquire` returns: durable state, after every group of older epochs was decided.
+/// A log's durable state at `acquire`, after every group of older epochs committed or failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogState {
     /// Start and durable end.
@@ -231,15 +231,15 @@ pub struct StoredBatch {
     pub append_ms: i64,
 }
 
-/// Some batches of several logs, in order of each log.
+/// Batches from several logs, in offset order within each log.
 pub type LogBatches = Vec<(LogId, StoredBatch)>;
 
-/// A batch that is only passed on, whole.
+/// A batch that the caller forwards whole, without inspecting it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Passed {
-    /// What was read and found right.
+    /// A batch that was read and validated.
     Read(StoredBatch),
-    /// Where it lies: it was written, or read and found right, a moment ago.
+    /// The file location of a batch that was recently written or validated (`INV-S4`).
     File {
         /// The bytes of the batch.
         range: FileRange,
@@ -266,20 +266,20 @@ impl Passed {
     }
 }
 
-/// What is wanted of a log; see [`LogStore::read`].
+/// The parameters of a read; see [`LogStore::read`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Wanted {
     /// First offset.
     pub from: i64,
-    /// Bytes.
+    /// The size limit, in bytes.
     pub max_bytes: usize,
-    /// The offset behind.
+    /// The end offset, exclusive.
     pub upto: i64,
-    /// Whether the limit of bytes holds for the first batch too.
+    /// Whether `max_bytes` also applies to the first batch.
     pub within: bool,
 }
 
-/// [`LogStore::pass_on`] of a store that reads all that it passes on.
+/// Implements [`LogStore::pass_on`] by reading every batch into memory.
 pub fn read_and_pass(
     store: &dyn LogStore,
     id: LogId,
@@ -301,89 +301,90 @@ fn pass_read<S: LogStore + ?Sized>(
     Box::pin(async move { Ok(read.await?.into_iter().map(Passed::Read).collect()) })
 }
 
-/// Bytes of a log, counted without I/O.
+/// The size of a log, computed without I/O.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Size {
-    /// Bytes of the batches at and behind [`Size::from`].
+    /// The bytes of the batches at or after [`Size::from`].
     pub bytes: u64,
-    /// The start of the log, or behind a first part that [`LogStore::pieces`] tells the bytes of.
+    /// The log start offset, or the offset after a partly trimmed first segment. Use
+    /// [`LogStore::pieces`] for the size of the batches before it.
     pub from: i64,
 }
 
-/// A stretch of a log, as large as the store keeps account of: one batch or many, and the gaps that
+/// An offset range that the store tracks as a unit: one or more batches, and the gaps that
 /// compaction left before them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Piece {
     /// First offset.
     pub base: i64,
-    /// Last offset; the last one of a batch.
+    /// The last offset of its last batch.
     pub last: i64,
-    /// Bytes that it takes in the store.
+    /// Its size in the store, in bytes.
     pub bytes: u64,
-    /// Largest timestamp, ms; of batches without one, the time of their append.
+    /// The largest timestamp, in ms. A batch without one counts with its append time.
     pub max_timestamp: i64,
 }
 
-/// A shard that was opened.
+/// The result of opening a shard.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShardInfo {
     /// The shard.
     pub shard: ShardId,
-    /// Logs that cannot be served, with the reason; the rest serve.
+    /// Logs that cannot be served, each with the reason. The other logs are available.
     pub damaged: Vec<(LogId, StoreError)>,
-    /// Bytes of a torn tail that were never acknowledged and were dropped.
+    /// The bytes of an unacknowledged, torn write that recovery dropped from the tail.
     pub dropped_tail_bytes: u64,
 }
 
 /// A store of logs. Object safe: adapters are chosen by URL at run time. For a store on a server,
 /// implement the smaller [`crate::remote::Engine`] instead.
 pub trait LogStore: Send + Sync + Debug + 'static {
-    /// What this store can do.
+    /// This store's capabilities.
     fn caps(&self) -> Caps;
 
-    /// Prepares a store that lies outside the volume, before any shard is opened. It fails if the
-    /// store belongs to another cluster, has a newer format or cannot give the guarantees.
+    /// Prepares a store outside the volume, before any shard is opened. Fails if the store belongs
+    /// to another cluster, has a newer format or cannot give the guarantees.
     fn attach<'a>(&'a self, cluster_id: &'a str) -> StoreFuture<'a, ()> {
         let _ = cluster_id;
         Box::pin(std::future::ready(Ok(())))
     }
 
-    /// Claims a shard under `owner` and recovers it; returns when what it holds is durable.
-    /// A claim by a higher owner is [`StoreError::Fenced`].
+    /// Claims a shard with the epoch `owner` and recovers it. Returns once its contents are
+    /// durable. Fails with [`StoreError::Fenced`] if a higher owner epoch has claimed it.
     fn open_shard(&self, shard: ShardId, owner: OwnerEpoch) -> StoreFuture<'_, ShardInfo>;
 
-    /// Commits what is queued for a shard and forgets it, because another broker is taking it over.
-    /// It may be opened again later. The default keeps the shard open, which is safe: the new
-    /// owner's claim fences it.
+    /// Commits a shard's queued groups and releases it, because another broker is taking it over.
+    /// It may be reopened later. The default keeps the shard open, which is safe: the new owner's
+    /// claim fences it.
     fn close_shard(&self, shard: ShardId) -> StoreFuture<'_, ()> {
         let _ = shard;
         Box::pin(std::future::ready(Ok(())))
     }
 
-    /// Why an opened shard serves nothing, if it does not; without I/O.
+    /// Checks, without I/O, that an opened shard can serve requests.
     ///
     /// # Errors
-    /// What every call on the shard would answer.
+    /// The error that every call on the shard would return.
     fn check_shard(&self, shard: ShardId) -> Result<(), StoreError>;
 
     /// Creates a log on an open shard. Idempotent; durable.
     fn create<'a>(&'a self, id: LogId, name: &'a str, shard: ShardId) -> StoreFuture<'a, ()>;
 
-    /// Deletes the logs of a topic. Idempotent; durable; space may follow later.
+    /// Deletes the logs of a topic. Idempotent; durable; space may be reclaimed later.
     fn delete(&self, topic: Uuid) -> StoreFuture<'_, ()>;
 
     /// The logs of the open shards, in order of their ids.
     fn list(&self) -> StoreFuture<'_, Vec<LogInfo>>;
 
-    /// Takes the right to append under `epoch`, durably: a lower epoch is refused afterwards,
-    /// an equal one is idempotent. Waits until every group queued for this log is decided.
+    /// Durably acquires the log for appends with `epoch`. Lower epochs are rejected afterwards; an
+    /// equal one is idempotent. Waits until every queued group of the log has committed or failed.
     fn acquire(&self, id: LogId, epoch: LeaderEpoch) -> StoreFuture<'_, LogState>;
 
     /// Queues a group. The order of calls is the order in the log. Never blocks.
     fn submit(&self, ops: Vec<Op>) -> Commit;
 
-    /// As [`LogStore::read`], but nothing when the first batch has more than `max_bytes`: such a
-    /// batch is not read either.
+    /// Like [`LogStore::read`], but if the first batch exceeds `max_bytes`, returns no batches and
+    /// does not read it.
     fn read_within(
         &self,
         id: LogId,
@@ -392,10 +393,10 @@ pub trait LogStore: Send + Sync + Debug + 'static {
         upto: i64,
     ) -> StoreFuture<'_, Vec<StoredBatch>>;
 
-    /// Whole batches from the one that holds `from`, below `upto`, until `max_bytes` are reached;
-    /// the first one even when it is larger. Empty when `from` is at or behind `upto` or the end;
-    /// see [`Caps::reads_lag`]. `from` beyond the durable end, or below the start, is
-    /// [`StoreError::OutOfRange`].
+    /// Reads whole batches, from the one containing `from` and below `upto`, up to `max_bytes`. The
+    /// first batch is returned even if it is larger. The result is empty if `from` is at or past
+    /// `upto`, or at the log end; see also [`Caps::reads_lag`]. Fails with
+    /// [`StoreError::OutOfRange`] if `from` is past the durable end or below the start.
     fn read(
         &self,
         id: LogId,
@@ -404,10 +405,9 @@ pub trait LogStore: Send + Sync + Debug + 'static {
         upto: i64,
     ) -> StoreFuture<'_, Vec<StoredBatch>>;
 
-    /// Batches of many logs, each from an offset on, in one pass through what holds them: for who
-    /// needs all of it. Of a log they come in order and without a hole; where they end before the
-    /// log does, or there are none, [`LogStore::read`] goes on, or says why not. `None` where
-    /// asking log by log costs no more.
+    /// Streams many logs, each from its given offset, in one pass over the storage. A log's batches
+    /// arrive in order and without gaps, but may stop early or be absent; [`LogStore::read`] then
+    /// returns the rest or the error. Returns `None` if reading log by log costs no more.
     fn read_through(&self, logs: &[(LogId, i64)]) -> Option<mpsc::Receiver<LogBatches>> {
         let _ = logs;
         None
@@ -418,15 +418,15 @@ pub trait LogStore: Send + Sync + Debug + 'static {
         None
     }
 
-    /// As [`LogStore::read`] or [`LogStore::read_within`], for who only passes the batches on: of
-    /// some it may be told where they lie.
+    /// Like [`LogStore::read`] or [`LogStore::read_within`], for a caller that only forwards the
+    /// batches. The store may return a batch's file location instead of its bytes.
     fn pass_on(&self, id: LogId, wanted: Wanted) -> StoreFuture<'_, Vec<Passed>> {
         pass_read(self, id, wanted)
     }
 
     /// The first batch, in offset order, that does not end before `from` and whose largest
     /// timestamp is at least `timestamp_ms`; `None` when there is none below the durable end.
-    /// `from` may lie outside the log.
+    /// `from` may be outside the log.
     fn find_time(
         &self,
         id: LogId,
@@ -434,42 +434,41 @@ pub trait LogStore: Send + Sync + Debug + 'static {
         timestamp_ms: i64,
     ) -> StoreFuture<'_, Option<StoredBatch>>;
 
-    /// How the log lies: the pieces from the one that holds `from` on, in order, until they have
-    /// `min_bytes` bytes or the log ends. Empty when `from` is the end.
+    /// Lists the log's pieces in order, from the one containing `from`, until they total
+    /// `min_bytes` or the log ends. Empty if `from` is the log end offset.
     ///
     /// # Errors
-    /// As of [`LogStore::read`].
+    /// The same as [`LogStore::read`].
     fn pieces(&self, id: LogId, from: i64, min_bytes: u64) -> StoreFuture<'_, Vec<Piece>>;
 
-    /// How the log lies from the offset `from` on, as far as that is known without I/O: parts, in
-    /// order, each of one piece or of many. A part that begins before `from` is told whole. `None`
-    /// when the log is not open here, or the store keeps no such account.
+    /// Lists the log's parts from `from` on, in order and without I/O. A part covers one or more
+    /// pieces, and is returned whole even if it begins before `from`. `None` if the log is not open
+    /// here, or the store does not track parts.
     fn parts(&self, id: LogId, from: i64) -> Option<Vec<Piece>> {
         let _ = (id, from);
         None
     }
 
-    /// What is known without I/O of the bytes that the log takes. `None` when the log is not open
-    /// here.
+    /// The log's size, as far as it is known without I/O. `None` if the log is not open here.
     fn size(&self, id: LogId) -> Option<Size>;
 
-    /// Behind the last batch that [`LogStore::rewrite`] may change without closing something first,
-    /// without I/O. `None` when the log is not open here, or the store rewrites nothing.
+    /// The offset after the last batch that [`LogStore::rewrite`] can change without sealing first.
+    /// Needs no I/O. `None` if the log is not open here, or the store does not support compaction.
     fn settled(&self, id: LogId) -> Option<i64> {
         let _ = id;
         None
     }
 
-    /// Replaces batches by what a sieve leaves of them, in order of offset, part by part. A part is
-    /// replaced as a whole and durably, under readers and under a crash: what is read is the old
-    /// one or the new one, and offsets stay what they were. A read from an offset that is gone
-    /// finds the next batch that is left; the last batch of a part, and the last one below
-    /// [`Rewrite::upto`], stay without records if none is left of them. Where something failed in
-    /// the middle, the answer says how far it came. A damaged part is passed over.
+    /// Compacts a log by applying a filter to its batches, part by part in offset order.
+    ///
+    /// Each part is replaced atomically and durably: even after a crash, readers see the old or the
+    /// new part. Offsets do not change, and a read from a removed offset returns the next remaining
+    /// batch. The last batch of a part, and the last one below [`Rewrite::upto`], are kept even if
+    /// empty. Corrupt parts are skipped. After a failure midway, the result reports the progress.
     ///
     /// # Errors
-    /// [`StoreError::Fenced`] when the log is another's; nothing was changed then or later.
-    /// [`StoreError::Unsupported`] where [`LogStore::settled`] is always `None`.
+    /// [`StoreError::Fenced`] if the log has another owner; nothing changes from then on.
+    /// [`StoreError::Unsupported`] if [`LogStore::settled`] is always `None`.
     fn rewrite(&self, rewrite: Rewrite) -> StoreFuture<'_, Rewritten> {
         drop(rewrite);
         Box::pin(std::future::ready(Err(StoreError::Unsupported(
@@ -480,10 +479,10 @@ pub trait LogStore: Send + Sync + Debug + 'static {
     /// Start and durable end, without I/O. `None` when the log is not open here.
     fn bounds(&self, id: LogId) -> Option<Bounds>;
 
-    /// Follows [`LogStore::bounds`].
+    /// Subscribes to changes of [`LogStore::bounds`].
     fn watch(&self, id: LogId) -> Option<watch::Receiver<Bounds>>;
 
-    /// The requests of a store on a server.
+    /// Request metrics, if the store is on a server.
     fn requests(&self) -> Option<&Requests> {
         None
     }

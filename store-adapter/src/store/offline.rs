@@ -1,5 +1,5 @@
-//! Shards of either layout as they lie on the volume, read without changing anything: for people
-//! who look into a store while no broker runs.
+//! Read-only access to the shards on a volume, in either layout, for inspecting a store while no
+//! broker is running.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::volume::Volume;
 
 pub use crate::backends::journal::{Finding, OfflineFile, OfflineLog};
 
-/// In what a shard keeps its batches.
+/// The storage format of a shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Layout {
     /// Journal files.
@@ -22,10 +22,10 @@ pub enum Layout {
     Kv,
 }
 
-/// The shards of a volume, in order.
+/// Lists the shards of a volume in order, each with its layout.
 ///
 /// # Errors
-/// When a directory can't be read.
+/// If a directory cannot be read.
 pub async fn layouts(volume: &Arc<dyn Volume>) -> Result<Vec<(ShardId, Layout)>, StoreError> {
     let mut found = Vec::new();
     for shard in shards(volume).await? {
@@ -45,22 +45,22 @@ async fn layout(_: &Arc<dyn Volume>, _: ShardId) -> Result<Layout, StoreError> {
     Ok(Layout::Journal)
 }
 
-/// A shard that was read.
+/// A shard opened for offline inspection.
 #[derive(Debug)]
 pub enum StoredShard {
-    /// Of journal files.
+    /// A shard stored in journal files.
     Journal(OfflineShard),
-    /// Of a database.
+    /// A shard stored in a sled database.
     #[cfg(feature = "sled")]
     Kv(OfflineKv),
 }
 
 impl StoredShard {
-    /// Reads what a shard holds; one of [`Layout::Kv`] by a copy in `scratch`, a local directory
-    /// that nobody else uses. Blocks.
+    /// Reads a shard. A [`Layout::Kv`] shard is first copied to `scratch`, a local directory that
+    /// nothing else may use. Blocks the thread.
     ///
     /// # Errors
-    /// Where an opening would refuse the shard.
+    /// If a broker would fail to open the shard.
     pub async fn read(
         volume: &Arc<dyn Volume>,
         (shard, layout): (ShardId, Layout),
@@ -82,7 +82,7 @@ impl StoredShard {
         }
     }
 
-    /// The shard.
+    /// The shard's ID.
     pub fn id(&self) -> ShardId {
         match self {
             Self::Journal(shard) => shard.id(),
@@ -91,7 +91,7 @@ impl StoredShard {
         }
     }
 
-    /// In what it keeps its batches.
+    /// The shard's storage format.
     pub fn layout(&self) -> Layout {
         match self {
             Self::Journal(_) => Layout::Journal,
@@ -109,7 +109,7 @@ impl StoredShard {
         }
     }
 
-    /// Its files, in order; a database is told as if it were one.
+    /// Its files, in order. A database is reported as one file.
     pub fn files(&self) -> Vec<&OfflineFile> {
         match self {
             Self::Journal(shard) => shard.files().collect(),
@@ -118,8 +118,8 @@ impl StoredShard {
         }
     }
 
-    /// The parts of a log in journal files: path, first and last offset, bytes, largest timestamp
-    /// (ms).
+    /// A log's segments in journal files, each as path, first offset, last offset, bytes and
+    /// largest timestamp (ms).
     pub fn segments(&self, id: LogId) -> Vec<(String, i64, i64, u64, i64)> {
         match self {
             Self::Journal(shard) => shard.segments(id),
@@ -128,10 +128,10 @@ impl StoredShard {
         }
     }
 
-    /// Batches from the one that holds `from` on, about 1 MiB of them; none at the end.
+    /// Reads about 1 MiB of batches, starting with the one containing `from`. Empty at the log end.
     ///
     /// # Errors
-    /// As of [`crate::store::LogStore::read`].
+    /// The same as [`crate::store::LogStore::read`].
     pub async fn batches(&self, id: LogId, from: i64) -> Result<Vec<StoredBatch>, StoreError> {
         match self {
             Self::Journal(shard) => shard.batches(id, from).await,
@@ -140,8 +140,8 @@ impl StoredShard {
         }
     }
 
-    /// Where the batches of a log go on behind one from `offset` on that can't be read, if any can;
-    /// of a database none, which is refused as a whole.
+    /// The base offset of the next readable batch after an unreadable one at `offset`, if any.
+    /// Always `None` for a database, because a corrupt database is rejected as a whole.
     pub async fn behind(&self, id: LogId, offset: i64) -> Option<i64> {
         match self {
             Self::Journal(shard) => shard.behind(id, offset).await,
@@ -150,8 +150,8 @@ impl StoredShard {
         }
     }
 
-    /// What is not as it should be; `deep`, also in what is read for it only: every byte of journal
-    /// files, every batch of a database.
+    /// Reports corruption in the shard. With `deep`, also reads every byte of the journal files, or
+    /// every batch of a database.
     pub async fn check(&self, deep: bool) -> Vec<Finding> {
         match self {
             Self::Journal(shard) => shard.check(deep).await,

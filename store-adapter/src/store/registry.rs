@@ -1,4 +1,4 @@
-//! The logs of a store, found without its writers.
+//! A shared map of a store's logs, for lookups that do not go through the shard writers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,11 +7,11 @@ use parking_lot::RwLock;
 
 use crate::ids::{LogId, ShardId};
 
-/// What a log says of itself to be found.
+/// The keys that the registry needs from a log.
 pub(crate) trait Registered {
-    /// Its id.
+    /// The log's ID.
     fn id(&self) -> LogId;
-    /// The shard that it lies in.
+    /// The shard that stores the log.
     fn shard_id(&self) -> ShardId;
 }
 
@@ -30,7 +30,6 @@ impl<L> Default for Registry<L> {
 }
 
 impl<L: Registered> Registry<L> {
-    /// The log.
     pub(crate) fn get(&self, id: LogId) -> Option<Arc<L>> {
         self.logs.read().get(&id).cloned()
     }
@@ -40,7 +39,7 @@ impl<L: Registered> Registry<L> {
         self.logs.read().values().cloned().collect()
     }
 
-    /// Publishes logs, in place of older ones of the same ids.
+    /// Registers logs, replacing any with the same IDs.
     pub(crate) fn insert(&self, logs: impl IntoIterator<Item = Arc<L>>) {
         let mut held = self.logs.write();
         for log in logs {
@@ -48,7 +47,7 @@ impl<L: Registered> Registry<L> {
         }
     }
 
-    /// Forgets a log of `shard`.
+    /// Removes a log, but only if it is registered in `shard`.
     pub(crate) fn remove(&self, id: LogId, shard: ShardId) {
         let mut held = self.logs.write();
         if held.get(&id).is_some_and(|log| log.shard_id() == shard) {
@@ -56,7 +55,7 @@ impl<L: Registered> Registry<L> {
         }
     }
 
-    /// Forgets all logs of `shard`.
+    /// Removes all logs of `shard`.
     pub(crate) fn remove_shard(&self, shard: ShardId) {
         self.logs.write().retain(|_, log| log.shard_id() != shard);
     }

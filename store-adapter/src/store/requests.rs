@@ -1,4 +1,4 @@
-//! Counts the requests of a store to its server.
+//! Metrics for the requests that a store sends to its server.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,13 +9,13 @@ use parking_lot::Mutex;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Tally {
-    /// Requests that have ended.
+    /// Finished requests, including failures.
     pub count: u64,
-    /// Those that failed or took too long.
+    /// Requests that failed or timed out.
     pub failures: u64,
-    /// The time that they took.
+    /// The total duration of all finished requests.
     pub time: Duration,
-    /// The payload of those that succeeded.
+    /// The payload bytes of successful requests.
     pub bytes: u64,
 }
 

@@ -1,4 +1,4 @@
-//! What [`super::LogStore::rewrite`] is asked, and what it answers.
+//! Log compaction: the filter, parameters and result of [`super::LogStore::rewrite`].
 
 use std::fmt::Debug;
 use std::num::NonZeroU64;
@@ -9,62 +9,62 @@ use bytes::Bytes;
 use super::StoredBatch;
 use crate::ids::{LeaderEpoch, LogId};
 
-/// What compaction leaves of a batch.
+/// The part of a batch that compaction keeps.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Left {
-    /// All of it.
+    /// Keep the batch unchanged.
     Whole,
-    /// Nothing: the next batch that is left answers for its offsets.
+    /// Remove the batch. Reads of its offsets return the next remaining batch.
     Nothing,
-    /// This batch in its place, of the same base and last offset.
+    /// Replace the batch with this one, which has the same base offset and last offset.
     Batch(Bytes),
 }
 
-/// Decides what is left of the batches of one log. The answer depends on nothing but the batch: a
-/// store may ask twice, and in any order.
+/// The compaction filter for one log. Its result must depend only on the batch, because a store may
+/// filter a batch twice, and batches in any order.
 pub trait Sieve: Send + Sync + Debug + 'static {
-    /// What is left of `batch`.
+    /// Returns the part of `batch` to keep.
     fn sift(&self, batch: &StoredBatch) -> Left;
 
-    /// The same behind a part of the log that stays as it is: nothing may go that hides a record
-    /// there.
+    /// Like [`Self::sift`], for a batch after a part of the log that was skipped. It must keep any
+    /// record that hides a record in the skipped part.
     fn sift_behind_unsifted(&self, _batch: &StoredBatch) -> Left {
         Left::Whole
     }
 
-    /// Whether it is still wanted. Asked before each part is replaced: with `false` the rewrite
-    /// ends there.
+    /// Whether the compaction should continue. The store checks this before it replaces each part,
+    /// and stops on `false`.
     fn stands(&self) -> bool {
         true
     }
 }
 
-/// A log whose settled batches are to be sifted.
+/// A request to compact the sealed batches of a log.
 #[derive(Debug, Clone)]
 pub struct Rewrite {
     /// The log.
     pub log: LogId,
-    /// The epoch under which the caller acquired the log.
+    /// The leader epoch with which the caller acquired the log.
     pub epoch: LeaderEpoch,
-    /// Batches that end at or behind it stay as they are.
+    /// Batches that end at or after this offset are not changed.
     pub upto: i64,
-    /// Whether what is being written is closed first, so that all below `upto` is settled.
+    /// Whether to seal the active file first, so that everything below `upto` can be compacted.
     pub seal: bool,
-    /// What is left of a batch.
+    /// The compaction filter.
     pub sieve: Arc<dyn Sieve>,
-    /// How much may be read and written for it, on average; `None` is no limit.
+    /// The limit on the average rate of reads and writes; `None` for no limit.
     pub bytes_per_second: Option<NonZeroU64>,
 }
 
-/// How far sifting came.
+/// The progress that a compaction made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Rewritten {
-    /// All below it was sifted, or passed over.
+    /// Every batch below this offset was filtered or skipped.
     pub upto: i64,
-    /// Behind the last part that was passed over, because it is damaged and kept as it is.
+    /// The offset after the last part that was skipped and left unchanged because it is corrupt.
     pub unsifted_upto: Option<i64>,
-    /// Bytes of the sifted batches before.
+    /// The size of the filtered batches before compaction.
     pub bytes_before: u64,
-    /// Bytes of what is left of them.
+    /// Their size after compaction.
     pub bytes_after: u64,
 }

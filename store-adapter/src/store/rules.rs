@@ -1,10 +1,10 @@
-//! Whether an operation may be applied to a log.
+//! Validates appends and trims against a log's leader epoch and offsets.
 
 use super::{Bounds, Op, StoreError};
 use crate::ids::LeaderEpoch;
 
 impl Op {
-    /// Moves the bounds of a log that is held under `held`, or says why the operation is rejected.
+    /// Validates the operation and updates `bounds`. `held` is the log's acquired leader epoch.
     pub(crate) fn apply(
         &self,
         held: Option<LeaderEpoch>,
