@@ -1,5 +1,5 @@
-//! AddOffsetsToTxn (key 25), versions 0 to 4: the offsets of a group are part of the transaction.
-//! v2 knows fencing (90, before 47).
+//! AddOffsetsToTxn (key 25), versions 0 to 4: adds a consumer group to a transaction. From v2
+//! fencing is `PRODUCER_FENCED (90)` instead of `INVALID_PRODUCER_EPOCH (47)`.
 
 use std::sync::Arc;
 

@@ -1,7 +1,9 @@
-//! AddPartitionsToTxn (key 24), versions 0 to 5. v2 knows fencing (90, before 47). v4 and v5 are
-//! for brokers: several transactions, and a check that adds nothing.
+//! AddPartitionsToTxn (key 24), versions 0 to 5. From v2 fencing is `PRODUCER_FENCED (90)` instead
+//! of `INVALID_PRODUCER_EPOCH (47)`. v4 and v5 are for brokers: they batch transactions, and can
+//! verify partitions without adding them.
 //!
-//! If a partition is not there (3) nothing is added, and the others are 55.
+//! If any partition gets `UNKNOWN_TOPIC_OR_PARTITION (3)`, nothing is added and the others get
+//! `OPERATION_NOT_ATTEMPTED (55)`.
 
 use std::sync::Arc;
 
@@ -23,7 +25,7 @@ use crate::broker::Broker;
 use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
-/// What is asked of one transaction.
+/// One transaction's part of the request.
 struct Asked {
     id: Arc<str>,
     session: Session,
@@ -31,14 +33,14 @@ struct Asked {
     topics: Vec<AddPartitionsToTxnTopic>,
 }
 
-/// Who asks, and for what.
+/// The sender and purpose of the request.
 #[derive(Clone, Copy)]
 enum Class {
-    /// A client, by this version.
+    /// A client adds partitions, with this API version.
     Client(i16),
-    /// A broker, to add what its client's Produce implies.
+    /// A broker adds partitions implicitly for a client's Produce request (KIP-890).
     Add,
-    /// A broker, to be told what is in the transaction.
+    /// A broker verifies that the partitions are in the transaction.
     Verify,
 }
 
@@ -148,7 +150,7 @@ async fn results(
     }
 }
 
-/// Adds the partitions, or finds those that are not in the transaction.
+/// Adds or verifies the partitions, and returns those that are not in the transaction.
 async fn outside(
     broker: &Broker,
     asked: &Asked,
@@ -165,7 +167,7 @@ async fn outside(
             return Ok(verified.missing);
         }
         Class::Client(version) => (AddClass::Client(version), Some(client)),
-        // The client is the other broker's.
+        // The sender is a broker, so it is not recorded as the transaction's client.
         Class::Add => (AddClass::Implicit, None),
     };
     let added = txns.add_partitions(id, session, partitions, class, client);
@@ -175,7 +177,7 @@ async fn outside(
     }
 }
 
-/// The partitions of one topic of the request; they share its name.
+/// Resolves one topic's partitions. `topic_id` is `None` for a partition that does not exist.
 fn named<'a>(
     broker: &Broker,
     topic: &'a AddPartitionsToTxnTopic,

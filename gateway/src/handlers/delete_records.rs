@@ -1,9 +1,9 @@
-//! DeleteRecords (key 21), versions 0 to 2: the log of a partition begins later, durably.
+//! DeleteRecords (key 21), versions 0 to 2: durably advances a partition's log start offset.
 //!
-//! Offset -1 is the high watermark. What lies below the new start is not read again, and its space
-//! follows; what producers sent stays known (KIP-360). Partitions whose new start is not durable
-//! within the request's timeout are answered with 7, and go on. Topics that are only compacted are
-//! refused with 44.
+//! Offset -1 means the high watermark. Disk space is reclaimed later, and producer state is kept
+//! (KIP-360). If the new offset is not durable within the request's timeout, the partition gets
+//! `REQUEST_TIMED_OUT (7)` and the deletion continues. Compact-only topics and mirror topics get
+//! `POLICY_VIOLATION (44)`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,13 +23,13 @@ use crate::broker::Broker;
 use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
-/// What is waited for at least: Kafka syncs nothing here, and its clients may say 0.
+/// The minimum timeout. Kafka does not fsync here, so its clients may send a timeout of 0.
 const PATIENCE_MIN: Duration = Duration::from_secs(1);
 
 /// The offset that stands for the high watermark.
 const HIGH_WATERMARK: i64 = -1;
 
-/// The log's start afterwards.
+/// The new log start offset, or an error code.
 type Outcome = Result<i64, ResponseError>;
 
 pub(crate) fn handle(
@@ -47,8 +47,8 @@ pub(crate) fn handle(
     Staged::Later(Box::pin(answer(topics, outcomes, patience)))
 }
 
-/// What -1 stands for is what is there now: partitions that go on behind the answer must not take
-/// records that come later.
+/// Resolves -1 to the current high watermark, so that a deletion that continues after the response
+/// cannot remove newer records.
 fn fix_ends(broker: &Broker, topic: &mut DeleteRecordsTopic) {
     let Ok(hosted) = broker.find_topic(&topic.name) else {
         return;
@@ -61,7 +61,7 @@ fn fix_ends(broker: &Broker, topic: &mut DeleteRecordsTopic) {
     }
 }
 
-/// Deletes one after the other, whoever waits for it.
+/// Spawns a task that trims the partitions in order, and continues after a timeout.
 fn start(
     broker: &Arc<Broker>,
     topics: Arc<Vec<DeleteRecordsTopic>>,
@@ -72,7 +72,7 @@ fn start(
         for topic in topics.iter() {
             for asked in &topic.partitions {
                 let outcome = one(&here, &topic.name, asked).await;
-                // The asker may have gone.
+                // The request may have timed out.
                 done.send(outcome).unwrap_or_default();
             }
         }
@@ -124,7 +124,7 @@ async fn one(broker: &Broker, topic: &TopicName, asked: &DeleteRecordsPartition)
         .partition(asked.partition_index)
         .ok_or(ResponseError::UnknownTopicOrPartition)?
         .map_err(|error| error_code::unavailable_partition(&error))?;
-    // Of each key the newest record is to stay.
+    // A compact-only topic must keep the newest record of each key.
     if (hosted.rules.compact && !hosted.rules.delete) || hosted.is_mirror {
         return Err(ResponseError::PolicyViolation);
     }

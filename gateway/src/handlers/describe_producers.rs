@@ -1,8 +1,8 @@
-//! DescribeProducers (key 61), version 0: what a partition knows of the producers that wrote to it.
+//! DescribeProducers (key 61), version 0: the producer state of each requested partition.
 //!
-//! Kafka's tools ask any replica, so a broker gets what it does not lead from the leader.
+//! Kafka's tools may query any replica, so a broker that is not the leader queries the leader.
 //!
-//! Difference from Kafka: a partition that is named twice is answered once.
+//! Difference from Kafka: a duplicate partition gets only one result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! DescribeTransactions (key 65), version 0.
 //!
-//! Groups are shown as partitions of `__consumer_offsets`, by their slot. A transaction whose
-//! markers other brokers owe is shown as prepared, with what is owed.
+//! A group appears as the `__consumer_offsets` partition with its slot's number. While other
+//! brokers have markers to write, a transaction appears as prepared, with the pending partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::broker::Broker;
 use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, Staged};
 
-/// The topic of Kafka's that has the offsets of groups.
+/// The topic in which Kafka stores group offsets.
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 pub(crate) fn handle(
@@ -36,7 +36,7 @@ pub(crate) fn handle(
         state.transactional_id = TransactionalId(text(id));
         state
     };
-    // Each once: an answer is never larger than what is stored.
+    // Skip duplicate IDs, which could inflate the response.
     let mut seen = BTreeSet::new();
     let ids = request.transactional_ids.iter();
     let states = ids.filter(|id| seen.insert(*id)).map(one).collect();

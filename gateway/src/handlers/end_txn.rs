@@ -1,9 +1,10 @@
-//! EndTxn (key 26), versions 0 to 5. v2 knows fencing (90, before 47); v5 begins the next
-//! transaction at another epoch, and tells it (KIP-890).
+//! EndTxn (key 26), versions 0 to 5. From v2 fencing is `PRODUCER_FENCED (90)` instead of
+//! `INVALID_PRODUCER_EPOCH (47)`. v5 bumps the producer epoch and returns it (KIP-890).
 //!
-//! Answered when the markers and the decisions on offsets are durable, here or queued; Kafka
-//! answers before and has clients wait with the next transaction. If it takes longer than 2 s the
-//! answer is 15: it is decided all the same, and a repeat waits for the same decision.
+//! The response waits until the markers and offset decisions are durable, either locally or in
+//! another broker's marker queue. Kafka responds earlier and delays the next transaction instead.
+//! After 2 s the client gets `COORDINATOR_NOT_AVAILABLE (15)`. The decision still stands, and a
+//! retry waits for it to complete.
 
 use std::sync::Arc;
 
@@ -34,8 +35,8 @@ pub(crate) fn handle(
         } else {
             broker.txns().end_txn(&id, &request).await
         };
-        // The broker publishes a fence when it aborts by itself, as on a timeout. The commit that
-        // comes too late for that is not the client's fault.
+        // An abort by the broker, such as on a timeout, fences the producer's epoch. A commit that
+        // arrives after it is reported as fenced, because the client broke no protocol rule.
         let Session { pid, epoch } = request.session;
         let is_fenced = || request.commit && broker.fences().table().is_stale(pid, epoch);
         answer(match ended {

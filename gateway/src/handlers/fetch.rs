@@ -1,13 +1,16 @@
 //! Fetch (key 1), versions 4 to 18.
 //!
-//! v7 sessions; v9 leader epoch fencing; v12 last fetched epoch; v13 topics by id; v16 leaders and
-//! node endpoints on errors 6 and 74. Whole batches only; the first non-empty partition returns its
-//! first batch even above both limits; later ones stay within them. A long poll waits for the high
-//! watermark, or the last stable offset, of what was asked for; it ends with its topic, and reads
-//! again when enough has come. No partition has followers, so a fetch with a replica id gets no
-//! records.
+//! v7 adds fetch sessions, v9 leader epoch fencing, v12 the last fetched epoch and v13 topic IDs.
+//! From v16, `NOT_LEADER_OR_FOLLOWER (6)` and `FENCED_LEADER_EPOCH (74)` come with the current
+//! leader and its endpoint.
 //!
-//! Differences from Kafka: negative byte limits are read as 0 (Kafka answers -1).
+//! A response holds whole batches only. Its first batch may exceed both the partition's and the
+//! request's byte limit; later batches stay within them. A long poll waits for the high watermark
+//! or last stable offset to advance, and ends early if a topic is deleted. Partitions have no
+//! followers, so a fetch with a replica ID gets no records.
+//!
+//! Difference from Kafka: a negative byte limit is read as 0, where Kafka returns
+//! `UNKNOWN_SERVER_ERROR (-1)`.
 
 mod poll;
 
@@ -32,19 +35,19 @@ use crate::protocol::answer_budget::AnswerRoom;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 use crate::protocol::wire::fetch::{FetchPartitionReply, FetchReply, FetchTopicReply};
 
-/// First version whose answers name leaders.
+/// First version whose responses include the current leader.
 const LEADERS_FROM: i16 = 16;
 
-/// Partitions of a request that keeps little while it waits: some 30 KiB.
+/// Up to this many partitions, a request's per-partition memory (about 30 KiB) is not budgeted.
 const FEW: usize = 64;
 
-/// Bytes that a partition takes while a request waits for it.
+/// Bytes of memory per partition of a waiting long poll.
 const WAITING: usize = 512;
 
-/// Partitions for which the sessions are held at a time.
+/// Partitions processed per acquisition of the session cache lock.
 const NEWS_AT_ONCE: usize = 256;
 
-/// What holds for the whole request.
+/// Parameters that apply to the whole request.
 #[derive(Debug, Clone, Copy)]
 struct Limits {
     by_id: bool,
@@ -54,7 +57,7 @@ struct Limits {
     isolation: Isolation,
 }
 
-/// A wish with the partition behind it.
+/// A partition to fetch: its parameters (`wish`), and the open partition or an error code.
 struct Target {
     key: FetchKey,
     wish: FetchWish,
@@ -78,9 +81,9 @@ pub(crate) fn handle(
         Ok(plan) => plan,
         Err(error) => return Staged::Now(refused(error)),
     };
-    // Nothing of the request is kept. One that waits for little, or for much as long as there is
-    // room for that, keeps its place in memory instead of what it has of the budget; others make
-    // way when that is wanted.
+    // The request's buffer is not kept, so a long poll can be parked: it trades its share of the
+    // request budget for its connection's own allowance. One with many partitions also needs long
+    // poll memory. An unparked poll ends early when another request needs its share.
     let kept = room_to_wait(broker, plan.wishes.len());
     let parked = kept.as_ref().and_then(|_| context.admitted.parked());
     let is_parked = parked.is_some();
@@ -120,7 +123,7 @@ pub(crate) fn handle(
             let beside = beside_records(named.sum());
             match &mut room {
                 Some(room) => {
-                    // No more than it has.
+                    // Cannot fail: the reservation only shrinks.
                     room.fit(look.bytes + beside);
                 }
                 None if beside > 0 => room = Some(broker.answers().room(beside).await),
@@ -156,7 +159,7 @@ fn deny(targets: &mut [Target], by_id: bool, is_allowed: impl Fn(&str) -> bool) 
     }
 }
 
-/// A response that makes a consumer reset its position may only come from the current leader.
+/// Rechecks leadership before any response that makes a consumer reset its position (INV-V2).
 async fn confirm_resets(broker: &Broker, targets: &[Target], replies: &mut [FetchPartitionReply]) {
     let mut confirmed = Confirmed::new();
     for (target, reply) in targets.iter().zip(replies) {
@@ -177,7 +180,7 @@ async fn confirm_resets(broker: &Broker, targets: &[Target], replies: &mut [Fetc
     }
 }
 
-/// Room for what a request of so many partitions keeps while it waits; `None` if there is none.
+/// Reserves memory for a long poll on this many partitions; `None` if too little is free.
 fn room_to_wait(broker: &Broker, partitions: usize) -> Option<OwnedSemaphorePermit> {
     let bytes = if partitions > FEW {
         partitions.saturating_mul(WAITING)
@@ -205,7 +208,7 @@ fn session_request(request: &FetchRequest, by_id: bool) -> SessionRequest {
     let topic_id = |id: Uuid| if by_id { id } else { Uuid::nil() };
     let mut wishes = Vec::new();
     for topic in &request.topics {
-        // Copied: sessions outlive the request, and must not hold its frame.
+        // Copied: a session outlives the request and must not keep its buffer alive.
         let name = text(&topic.topic);
         for partition in &topic.partitions {
             let key = FetchKey {
@@ -275,7 +278,7 @@ impl Target {
         }
     }
 
-    /// Fails it as Kafka fails the fetch of a broker that is not among the partition's replicas.
+    /// Sets the error that Kafka returns to a follower that is not a replica of the partition.
     fn reject_follower(&mut self) {
         let Ok(partition) = &self.partition else {
             return;
@@ -288,7 +291,7 @@ impl Target {
         });
     }
 
-    /// Whether its partition is another now, or does not serve any more. Looks where it closed.
+    /// Looks the partition up again if it has closed. Returns whether it was replaced or is gone.
     fn has_changed(&mut self, broker: &Broker, by_id: bool) -> bool {
         let before = match &self.partition {
             Ok(partition) if partition.is_closed() => partition,
@@ -296,7 +299,7 @@ impl Target {
         };
         let mut now = Self::new(broker, (self.key.clone(), self.wish), by_id);
         if matches!(now.partition, Err(ResponseError::UnknownTopicId)) {
-            // As in Kafka: the id was known when the request came.
+            // As in Kafka, because the topic ID was known when the request arrived.
             now.partition = Err(ResponseError::UnknownTopicOrPartition);
         }
         let same = |led: &Arc<Partition>| Arc::ptr_eq(led, before);
@@ -306,7 +309,7 @@ impl Target {
     }
 }
 
-/// What an answer says beside its partitions, and to whom.
+/// The request's version, listener and session, which shape the response.
 struct Frame {
     version: i16,
     listener: usize,
@@ -314,7 +317,7 @@ struct Frame {
     incremental: bool,
 }
 
-/// Groups the answers by topic; an incremental answer leaves out what did not change.
+/// Groups the results by topic. An incremental response omits unchanged partitions.
 fn assemble(
     broker: &Broker,
     frame: &Frame,
@@ -363,7 +366,7 @@ fn assemble(
     }
 }
 
-/// Which partitions the session was not told of yet.
+/// Records the results in the session, and returns for each partition whether it must be sent.
 fn news(
     broker: &Broker,
     session_id: i32,
@@ -376,7 +379,7 @@ fn news(
     let mut news = Vec::with_capacity(targets.len());
     let some = targets.chunks(NEWS_AT_ONCE);
     for (targets, replies) in some.zip(replies.chunks(NEWS_AT_ONCE)) {
-        // Others need the sessions, too.
+        // Locked per chunk, so that a large request does not stall other fetches.
         let mut sessions = broker.sessions().lock();
         news.extend(targets.iter().zip(replies).map(|(target, reply)| {
             let answered = Answered {
@@ -391,7 +394,7 @@ fn news(
     news
 }
 
-/// Who leads a partition that was asked of another leader, or under another epoch (KIP-951).
+/// The current leader's ID and epoch, if the error means the client's metadata is stale (KIP-951).
 fn leader(broker: &Broker, version: i16, target: &Target, code: i16) -> Option<(i32, i32)> {
     if !names_leader(version, code) {
         return None;

@@ -1,10 +1,11 @@
-//! FindCoordinator (key 10), versions 0 to 6. v1 key types; v4 several keys; v6 share groups.
+//! FindCoordinator (key 10), versions 0 to 6. v1 adds key types, v4 batched keys, v6 share groups.
 //!
-//! A group or transactional id is coordinated by the owner of its slot: the answer has the address
-//! of the listener that the client used. Where the owner is not known, and for share groups, the
-//! answer is 15, which clients retry. Share groups need v6, else 42; an unknown key type is 42.
+//! The coordinator of a group or transactional ID is the owner of its slot. The response has that
+//! broker's address on the listener that the client used. An unknown owner or a share group gets
+//! `COORDINATOR_NOT_AVAILABLE (15)`, which clients retry. An unknown key type, or a share group
+//! before v6, gets `INVALID_REQUEST (42)`.
 //!
-//! Difference from Kafka: a key that is named twice is answered once.
+//! Difference from Kafka: a duplicate key gets only one result.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

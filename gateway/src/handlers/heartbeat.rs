@@ -1,4 +1,4 @@
-//! Heartbeat (key 12), versions 0 to 4. v3 static members.
+//! Heartbeat (key 12), versions 0 to 4. v3 adds static members.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ pub(crate) fn handle(
     let beat = groups.heartbeat(&request.group_id, caller, request.generation_id);
     let mut response = HeartbeatResponse::default();
     response.error_code = match beat {
-        // The member is not known to be gone: it is told nothing until the group is loaded.
+        // The member may still be valid, so it gets no error while the group is loading.
         Ok(()) | Err(GroupError::CoordinatorLoading) => 0,
         Err(error) => error_code::group(error).code(),
     };

@@ -1,11 +1,11 @@
-//! InitProducerId (key 22), versions 0 to 5. v3 a session that goes on says who it was (KIP-360);
-//! v4 knows fencing (90, before 47).
+//! InitProducerId (key 22), versions 0 to 5. From v3 a producer can send its current ID and epoch
+//! (KIP-360). From v4 fencing is `PRODUCER_FENCED (90)` instead of `INVALID_PRODUCER_EPOCH (47)`.
 //!
-//! Without a transactional id: a fresh producer id at epoch 0. Any producer id, epoch and timeout
-//! in the request are ignored then, as Kafka does.
+//! Without a transactional ID, the client gets a new producer ID at epoch 0. As in Kafka, the
+//! request's producer ID, epoch and timeout are then ignored.
 //!
-//! With one, what is open of an earlier session is aborted first. That is waited for up to 100 ms
-//! before the client is told to come again (51); Kafka tells it at once.
+//! With a transactional ID, any open transaction is aborted first. The broker waits up to 100 ms
+//! for that before it returns `CONCURRENT_TRANSACTIONS (51)`; Kafka returns it immediately.
 
 use std::sync::Arc;
 
@@ -51,7 +51,7 @@ pub(crate) fn handle(
     })
 }
 
-/// Whether only one of producer id and epoch is claimed; before v3 neither can be.
+/// Whether exactly one of producer ID and epoch is set. Before v3 both are always -1.
 fn is_half_a_claim(request: &InitProducerIdRequest) -> bool {
     (request.producer_id.0 == -1) != (request.producer_epoch == -1)
 }

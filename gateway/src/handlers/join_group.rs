@@ -1,8 +1,8 @@
-//! JoinGroup (key 11), versions 0 to 9. v1 rebalance timeout; v4 member ids are given before a
-//! member counts (KIP-394); v5 static members; v7 protocol type; v8 reasons; v9 a static leader
-//! may be told to keep the assignment (KIP-814).
+//! JoinGroup (key 11), versions 0 to 9. v1 adds the rebalance timeout. From v4 a new member must
+//! rejoin with its assigned member ID (KIP-394). v5 adds static members, v7 the protocol type, v8
+//! the reason, and v9 `skip_assignment` for a static leader (KIP-814).
 //!
-//! Answered when the join phase of the group ends.
+//! The response is sent when the group's join phase ends.
 
 use std::sync::Arc;
 
@@ -64,7 +64,7 @@ fn join(context: &RequestContext, request: &JoinGroupRequest) -> Join {
     }
 }
 
-/// The client's address as Kafka writes it.
+/// The client's address in Kafka's format, with a leading slash.
 pub(super) fn client_host(context: &RequestContext) -> Arc<str> {
     let peer = context.connection.peer;
     (peer.map(|peer| format!("/{}", peer.ip().to_canonical())))
@@ -72,7 +72,7 @@ pub(super) fn client_host(context: &RequestContext) -> Arc<str> {
         .into()
 }
 
-/// Copied: what is kept must not hold the frame that it came in.
+/// Copies the protocol, so that the group does not keep the request's buffer alive.
 fn protocol(protocol: &JoinGroupRequestProtocol) -> Protocol {
     Protocol {
         name: shared_text(&protocol.name),
@@ -100,7 +100,7 @@ fn answer(version: i16, reply: JoinReply) -> ApiResponse {
         }
     }
     if version < 7 {
-        // Null came with v7.
+        // The protocol name is nullable only from v7.
         response.protocol_name.get_or_insert_with(StrBytes::default);
     }
     ApiResponse::JoinGroup(Box::new(response))

@@ -1,5 +1,5 @@
-//! LeaveGroup (key 13), versions 0 to 5. v3 several members, also by group instance id alone, each
-//! with its own outcome; v5 reasons.
+//! LeaveGroup (key 13), versions 0 to 5. v3 batches members, each with its own result, and accepts
+//! a group instance ID without a member ID. v5 adds the reason.
 
 use std::sync::Arc;
 

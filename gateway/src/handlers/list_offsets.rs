@@ -1,5 +1,8 @@
-//! ListOffsets (key 2), versions 1 to 10. v2 isolation; v4 leader epochs; v5 error 78; v7 the
-//! largest timestamp; v8 earliest local; v9 latest tiered (-1 without tiering).
+//! ListOffsets (key 2), versions 1 to 10.
+//!
+//! v2 adds the isolation level, v4 leader epochs, v5 `OFFSET_NOT_AVAILABLE (78)`, v7 the max
+//! timestamp query, v8 the earliest local offset, and v9 the latest tiered offset, which is always
+//! -1 because there is no tiered storage.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,10 +1,11 @@
-//! ListTransactions (key 66), versions 0 to 2: the transactional ids that this broker coordinates.
-//! v1 by how long they are open; v2 by a pattern that a whole id must match (KIP-1152).
+//! ListTransactions (key 66), versions 0 to 2: the transactional IDs that this broker coordinates.
+//! v1 adds the duration filter, and v2 a pattern that must match the whole ID (KIP-1152).
 //!
-//! Filters are joined by and. The name of a state that nobody knows is told back, and matches no
-//! id. Who asks for producers wants to know what their open transactions wait for, and concludes
-//! from an id that is not listed that nobody ends them: while a slot is damaged that is answered
-//! with 15. Other lists have what can be read.
+//! An ID must pass all filters. An unknown state name is echoed back and matches nothing.
+//!
+//! A client that filters by producer ID concludes that an unlisted producer's transaction is
+//! hanging. Such a request therefore gets `COORDINATOR_NOT_AVAILABLE (15)` while a slot is corrupt.
+//! Other requests list the readable slots.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,14 +26,14 @@ use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 use crate::protocol::re2;
 use crate::protocol::wire::codec;
 
-/// States that Kafka knows besides ours. No id is ever seen in them.
+/// Kafka states that are valid in a filter but never occur here.
 const OTHER_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
-/// What an id must be like.
+/// The request's filters.
 struct Wanted {
     states: Option<BTreeSet<TxnState>>,
     producers: BTreeSet<i64>,
-    /// Ids that began a transaction longer ago, ms; negative for all.
+    /// Matches transactions that began more than this many ms ago; negative matches all.
     longer_than_ms: i64,
     pattern: Option<Regex>,
     now_ms: i64,
@@ -50,7 +51,7 @@ pub(crate) fn handle(
         if bytes < ROOM_FROM {
             return answer;
         }
-        // Not kept while it waits.
+        // Free the response while waiting for the response budget, then rebuild it.
         drop(answer);
         let room = broker.answers().room(bytes).await;
         let mut again = self::answer(&broker, &request).await;
@@ -71,7 +72,7 @@ async fn answer(broker: &Broker, request: &ListTransactionsRequest) -> ApiRespon
     ApiResponse::ListTransactions(Box::new(response))
 }
 
-/// The names of states that nobody knows, and the ids.
+/// Returns the unknown state filters and the matching transactions.
 async fn list(
     broker: &Broker,
     request: &ListTransactionsRequest,
@@ -100,7 +101,7 @@ async fn list(
     Ok((unknown, listed))
 }
 
-/// The states of a filter, `None` for all; and the names that are none.
+/// Parses the state filter into the known states (`None` matches all) and the unknown names.
 fn states(names: &[StrBytes]) -> (Option<BTreeSet<TxnState>>, Vec<StrBytes>) {
     if names.is_empty() {
         return (None, Vec::new());
@@ -112,7 +113,7 @@ fn states(names: &[StrBytes]) -> (Option<BTreeSet<TxnState>>, Vec<StrBytes>) {
     (Some(known.collect()), unknown.collect())
 }
 
-/// The pattern, which a whole id must match; `None` for the empty one.
+/// Compiles a pattern that must match a whole ID; `None` if it is empty.
 pub(crate) fn pattern(pattern: &str) -> Result<Option<Regex>, ResponseError> {
     if pattern.is_empty() {
         return Ok(None);

@@ -1,9 +1,9 @@
-//! OffsetCommit (key 8), versions 2 to 9. v5 retention is the broker's; v6 leader epochs; v7 static
-//! members; v9 member epochs.
+//! OffsetCommit (key 8), versions 2 to 9. v5 drops the client's retention time. v6 adds leader
+//! epochs, v7 static members and v9 member epochs.
 //!
-//! The first stage orders the commit behind those before it; it is answered when the file of the
-//! group is fsynced. Metadata that is too long fails its partition alone (12), as does a partition
-//! that does not exist (3); everything else is an answer for all partitions.
+//! The commit is queued after earlier ones, and acknowledged once the group's file is durable
+//! (INV-G2). `OFFSET_METADATA_TOO_LARGE (12)` and `UNKNOWN_TOPIC_OR_PARTITION (3)` fail only their
+//! own partition; any other error applies to all.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ use crate::broker::Broker;
 use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
-/// A retention of the client's that means the broker's.
+/// The `retention_time_ms` that selects the broker's retention.
 const DEFAULT_RETENTION: i64 = -1;
 
 pub(crate) fn handle(

@@ -1,6 +1,8 @@
-//! OffsetDelete (key 47), version 0. A group without a name is 24, one that does not exist 69, one
-//! with members that are no consumers of topics 68, a topic that a member is subscribed to 86.
-//! Answered when it is fsynced.
+//! OffsetDelete (key 47), version 0. The response is sent once the deletion is durable.
+//!
+//! An empty group ID gets `INVALID_GROUP_ID (24)`, an unknown group `GROUP_ID_NOT_FOUND (69)`, and
+//! a group whose members are not consumers `NON_EMPTY_GROUP (68)`. A topic that a member subscribes
+//! to gets `GROUP_SUBSCRIBED_TO_TOPIC (86)`.
 
 use std::sync::Arc;
 
@@ -45,7 +47,7 @@ pub(crate) fn handle(
         .iter()
         .map(|topic| entry(topic, UNKNOWN.code()))
         .collect();
-    // Without a partition that exists the group is not asked.
+    // If none of the partitions exists, the group is not consulted.
     if known.is_empty() {
         return Staged::Now(answer(answered, 0));
     }

@@ -1,13 +1,13 @@
-//! OffsetFetch (key 9), versions 1 to 9. v2 all partitions and an error for the group; v5 leader
-//! epochs; v7 stable offsets only; v8 several groups; v9 member epochs.
+//! OffsetFetch (key 9), versions 1 to 9. v2 adds fetching all partitions and a group-level error,
+//! v5 leader epochs, v7 `require_stable`, v8 batched groups and v9 member epochs.
 //!
-//! A group or partition without an offset is no error: -1. A partition of an open transaction is 88
-//! for clients that want stable offsets. A group that can't be read is 14, which every client
-//! retries here; not all know 15.
+//! A missing offset is -1, not an error. With `require_stable`, a partition with an offset in an
+//! open transaction gets `UNSTABLE_OFFSET_COMMIT (88)`. An unreadable group gets
+//! `COORDINATOR_LOAD_IN_PROGRESS (14)`, which every client retries.
 //!
-//! Difference from Kafka: an error for the group stands at each partition as well in v2 to v7. Some
-//! clients (aiokafka 0.14) look nowhere else, and take a partition that is not answered for one
-//! without an offset: they would read everything again.
+//! Difference from Kafka: in v2 to v7, a group-level error is repeated on every partition. Some
+//! clients (aiokafka 0.14) check only there, and treat an omitted partition as having no offset, so
+//! they would consume everything again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,7 +33,7 @@ use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 /// records. This is its own value for "fetch the committed offset". Others go by the error code.
 const ASK_AGAIN: i64 = -1000;
 
-/// What the answer says of one partition: offset, leader epoch, metadata, code.
+/// One partition's offset, leader epoch, metadata and error code.
 type Shown = (i64, i32, StrBytes, i16);
 
 pub(crate) fn handle(
@@ -56,7 +56,7 @@ pub(crate) fn handle(
     }))
 }
 
-/// The groups that this broker cannot confirm to be its own. It would return old offsets.
+/// The groups whose ownership this broker cannot confirm. Their offsets may be stale (INV-V2).
 type Lost = BTreeMap<StrBytes, GroupError>;
 
 async fn lost_groups(broker: &Broker, version: i16, request: &OffsetFetchRequest) -> Lost {
@@ -87,14 +87,14 @@ fn fetch(
     }
 }
 
-/// The answer of versions from 8 on, for several groups.
+/// Builds the response from v8, for several groups.
 fn several(broker: &Broker, lost: &Lost, request: &OffsetFetchRequest) -> OffsetFetchResponse {
     let mut seen = BTreeSet::new();
     let groups = request.groups.iter().map(|group| {
         if seen.insert(&group.group_id) {
             return one_of_many(broker, lost, group, request.require_stable);
         }
-        // Once is enough, and keeps the answer in proportion.
+        // Rejecting duplicates keeps a small request from causing a huge response.
         OffsetFetchResponseGroup::default()
             .with_group_id(group.group_id.clone())
             .with_error_code(ResponseError::InvalidRequest.code())
@@ -102,7 +102,7 @@ fn several(broker: &Broker, lost: &Lost, request: &OffsetFetchRequest) -> Offset
     OffsetFetchResponse::default().with_groups(groups.collect())
 }
 
-/// The answer of versions up to 7, for one group.
+/// Builds the response up to v7, for one group.
 fn single(
     broker: &Broker,
     lost: &Lost,
@@ -162,7 +162,7 @@ fn one_of_many(
         require_stable,
     );
     let response = OffsetFetchResponseGroup::default().with_group_id(group.group_id.clone());
-    // Tools name no member.
+    // Admin clients send no member ID, and skip the member check.
     let member = group.member_id.as_deref().unwrap_or_default();
     if fetched.is_ok()
         && (!member.is_empty() || group.member_epoch >= 0)
@@ -193,7 +193,7 @@ fn topic_of_many(topic: &FetchedTopic) -> OffsetFetchResponseTopics {
         .with_partitions(partitions.collect())
 }
 
-/// What is asked for, each partition once: an answer is never larger than what is stored.
+/// The requested partitions without duplicates, which could inflate the response.
 fn asked<'a>(topics: impl Iterator<Item = (&'a TopicName, &'a Vec<i32>)>) -> Vec<TopicPartitions> {
     let mut seen = BTreeSet::new();
     let topic = |(name, partitions): (&'a TopicName, &'a Vec<i32>)| TopicPartitions {
@@ -231,7 +231,8 @@ fn shown(fetched: &FetchedOffset) -> Shown {
     }
 }
 
-/// The code for a group. Consumers know 14 and 16 here; 15 ends some of them.
+/// The group-level error code. `COORDINATOR_NOT_AVAILABLE (15)` is fatal to some consumers here;
+/// all handle `COORDINATOR_LOAD_IN_PROGRESS (14)` and `NOT_COORDINATOR (16)`.
 fn code(error: GroupError) -> i16 {
     let code = match error {
         GroupError::CoordinatorNotAvailable => ResponseError::CoordinatorLoadInProgress,

@@ -1,5 +1,5 @@
-//! OffsetForLeaderEpoch (key 23), versions 2 to 4: where an epoch of the leader ends, so that a
-//! consumer notices records that were lost behind its back.
+//! OffsetForLeaderEpoch (key 23), versions 2 to 4: the end offset of a leader epoch, which
+//! consumers use to detect log truncation.
 
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
-//! SyncGroup (key 14), versions 0 to 5. v3 static members; v5 protocol type and name, which are
-//! then mandatory.
+//! SyncGroup (key 14), versions 0 to 5. v3 adds static members; v5 requires the protocol type and
+//! name.
 //!
-//! Answered when the leader's assignment is there, and everything that was accepted of the group
-//! before it is durable; 15 where it is not, or may not be.
+//! The response waits for the leader's assignment, and until the group's earlier changes are
+//! durable. A failed or uncertain write returns `COORDINATOR_NOT_AVAILABLE (15)`.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ pub(crate) fn handle(
         return Staged::Now(answer(Err(GroupError::InconsistentGroupProtocol)));
     }
     let assignments = request.assignments.iter().map(|assignment| {
-        // Copied: what is kept must not hold the frame that it came in.
+        // Copied, so that the group does not keep the request's buffer alive.
         let bytes = Bytes::copy_from_slice(&assignment.assignment);
         (shared_text(&assignment.member_id), bytes)
     });

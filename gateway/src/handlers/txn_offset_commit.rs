@@ -1,9 +1,9 @@
-//! TxnOffsetCommit (key 28), versions 0 to 5. v2 leader epochs; v3 members; v4 knows 120; v5 adds
-//! the group to the transaction (KIP-890).
+//! TxnOffsetCommit (key 28), versions 0 to 5. v2 adds leader epochs, v3 group membership and v4
+//! `TRANSACTION_ABORTABLE (120)`. v5 implicitly adds the group to the transaction (KIP-890).
 //!
-//! First the transaction is looked at, then the group. Offsets are durable with the group before
-//! the answer, and seen by nobody until the transaction commits. A stale epoch is 47 in every
-//! version.
+//! The transaction is checked first, then the group. The offsets are durable in the group's file
+//! before the response, and invisible until the transaction commits. A stale producer epoch gets
+//! `INVALID_PRODUCER_EPOCH (47)` in every version.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ use crate::broker::Broker;
 use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
-/// What is asked, apart from the offsets.
+/// The request's fields, apart from the offsets.
 struct Commit {
     version: i16,
     id: Arc<str>,
@@ -77,7 +77,8 @@ impl Commit {
         pending.durable().await.map_err(of_group)
     }
 
-    /// The number of the transaction that has the group.
+    /// Verifies that the group is in the transaction, or from v5 adds it. Returns the transaction's
+    /// sequence number.
     async fn transaction(&self, broker: &Broker) -> Result<u64, ResponseError> {
         let (id, session) = (&self.id, self.session);
         let coordinators = broker.coordinators();

@@ -1,9 +1,14 @@
-//! WriteTxnMarkers (key 27), version 1: an administrator ends a transaction that hangs on a
-//! partition, whatever its coordinator knows.
+//! WriteTxnMarkers (key 27), version 1: lets an administrator end a hanging transaction on a
+//! partition, even one that its coordinator does not know.
 //!
-//! Refused with 51 while the coordinator, here or at another broker, has decided about that
-//! producer's records on that partition and has not finished: its own marker is on the way. With 6
-//! while one is loading, 15 while one can't be asked. From other hosts: 31.
+//! A marker is rejected with:
+//!
+//! - `CONCURRENT_TRANSACTIONS (51)` if a coordinator on any broker has decided that producer's
+//!   transaction and its own marker for the partition is still pending.
+//! - `NOT_LEADER_OR_FOLLOWER (6)` while a coordinator is loading.
+//! - `COORDINATOR_NOT_AVAILABLE (15)` while a coordinator is unreachable.
+//! - `CLUSTER_AUTHORIZATION_FAILED (31)` if the client may not administer the cluster. Without an
+//!   authorizer, only clients on the broker's host may.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,16 +30,16 @@ use crate::handlers::error_code;
 use crate::partition::{Marker, Ticket};
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
-/// A marker of one partition that was queued, or why not.
+/// One partition's queued marker, or the error that rejected it.
 type Queued = Result<Ticket, ResponseError>;
 
-/// Partitions on which a decision is still to be carried out, by producer.
+/// The partitions with a pending coordinator marker, by producer.
 type Open = BTreeMap<ProducerId, TopicPartitions>;
 
-/// A topic's partitions.
+/// The results for one topic's partitions.
 type OfTopic = (TopicName, Vec<(i32, Queued)>);
 
-/// Producers of the markers, each with its topics.
+/// The results for the whole request, by producer.
 type Ordered = Vec<(kafka_protocol::messages::ProducerId, Vec<OfTopic>)>;
 
 pub(crate) fn handle(
@@ -54,7 +59,7 @@ pub(crate) fn handle(
     }))
 }
 
-/// What coordinators have not finished of the producers: one look, whatever is asked for.
+/// Queries the coordinators for the producers' pending markers, once for the whole request.
 async fn look(broker: &Broker, request: &WriteTxnMarkersRequest) -> Result<Open, ResponseError> {
     let producers = request.markers.iter();
     let producers: BTreeSet<_> = producers
@@ -62,8 +67,8 @@ async fn look(broker: &Broker, request: &WriteTxnMarkersRequest) -> Result<Open,
         .collect();
     let found = broker.coordinators().undecided(&producers).await;
     let mut found = found.map_err(error_code::undecided)?;
-    // Again, behind which nothing is waited for: the marker of what is decided here from now on is
-    // queued behind that of this request.
+    // Recheck the local coordinator. There is no await between here and queueing, so the marker of
+    // any later local decision is queued after this request's.
     found.ids.retain(|id| broker.txns().coordinates(id));
     let here = broker.txns().undecided_of(&found.ids, &producers);
     let again = Undecided {
@@ -73,7 +78,7 @@ async fn look(broker: &Broker, request: &WriteTxnMarkersRequest) -> Result<Open,
     Ok(found.and(again).partitions)
 }
 
-/// Queues what can be.
+/// Queues every marker that passes the checks.
 fn order(
     broker: &Broker,
     request: &WriteTxnMarkersRequest,
@@ -93,7 +98,7 @@ fn order(
     request.markers.iter().map(one).collect()
 }
 
-/// Queues a marker behind what the partition has queued.
+/// Checks one marker, and queues it after the partition's pending writes.
 fn queue(
     broker: &Broker,
     asked: &WritableTxnMarker,

@@ -1,14 +1,13 @@
-//! Codes of groups.
+//! Error codes for group requests.
 
 use coordinator::machine::group::GroupError;
 use coordinator::machine::group::consumer::ConsumerError;
 use kafka_protocol::error::ResponseError;
 
-/// ConsumerGroupHeartbeat and ConsumerGroupDescribe, while `group.version` is 0.
+/// The code for ConsumerGroupHeartbeat and ConsumerGroupDescribe while `group.version` is 0.
 pub const NO_CONSUMER_PROTOCOL: ResponseError = ResponseError::UnsupportedVersion;
 
-/// JoinGroup, SyncGroup, Heartbeat, LeaveGroup, DescribeGroups, ListGroups, DeleteGroups, and
-/// whatever else asks a group.
+/// The code for JoinGroup, SyncGroup, Heartbeat and all other group requests.
 pub fn group(error: GroupError) -> ResponseError {
     match error {
         GroupError::InvalidGroupId => ResponseError::InvalidGroupId,
@@ -30,7 +29,7 @@ pub fn group(error: GroupError) -> ResponseError {
     }
 }
 
-/// ConsumerGroupHeartbeat, and the offset requests of a member of a consumer group.
+/// The code for ConsumerGroupHeartbeat, and for offset requests of a consumer group member.
 pub(crate) fn consumer(error: &ConsumerError) -> ResponseError {
     match error {
         ConsumerError::Group(error) => group(*error),

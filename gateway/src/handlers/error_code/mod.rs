@@ -1,5 +1,5 @@
-//! From reasons to Kafka's codes, given api and version. The only place that chooses a code for a
-//! domain error: every match is exhaustive, so a new reason cannot be forgotten.
+//! Maps the broker's typed errors to Kafka error codes, by API and version. Matches list every
+//! variant where possible, so that a new error needs an explicit code.
 
 mod groups;
 mod txns;
@@ -17,22 +17,22 @@ pub(crate) use verification::unverified;
 use crate::broker::{NoTopic, TopicError};
 use crate::partition::{AppendError, ReadError, TrimError};
 
-/// Produce, for a sequence number that is reused after an abort. Clients abort and raise their
-/// epoch; OUT_OF_ORDER_SEQUENCE_NUMBER would be fatal to librdkafka.
+/// The Produce code for a sequence number that is reused after an abort. Clients abort and bump
+/// their epoch; `OUT_OF_ORDER_SEQUENCE_NUMBER (45)` would be fatal to librdkafka.
 pub(crate) const SEQUENCE_REUSED: ResponseError = ResponseError::UnknownProducerId;
 
-/// Produce. A code must be one that a client of that version knows, and librdkafka has an action
-/// for: never 89, and 51 only from v12 on.
+/// The code for Produce. Clients of that version must know it and librdkafka must handle it, which
+/// rules out `THROTTLING_QUOTA_EXCEEDED (89)`, and `CONCURRENT_TRANSACTIONS (51)` before v12.
 pub fn append(error: &AppendError, version: i16) -> ResponseError {
     debug_assert!((0..=13).contains(&version), "Produce v{version}");
     match error {
         AppendError::OutOfOrderSequence => ResponseError::OutOfOrderSequenceNumber,
-        // Never 90 on Produce: it kills a Java producer.
+        // Never `PRODUCER_FENCED (90)` in Produce: it is fatal to the Java producer.
         AppendError::StaleEpoch => ResponseError::InvalidProducerEpoch,
         AppendError::InvalidTxnState => ResponseError::InvalidTxnState,
         AppendError::InvalidRecord => ResponseError::InvalidRecord,
         AppendError::Unverified => ResponseError::NotEnoughReplicas,
-        // Of markers only.
+        // Only markers fail this way.
         AppendError::CoordinatorFenced => ResponseError::TransactionCoordinatorFenced,
         AppendError::NotLeader => ResponseError::NotLeaderOrFollower,
         AppendError::Settling | AppendError::Uncertain | AppendError::TimedOut => {
@@ -45,7 +45,7 @@ pub fn append(error: &AppendError, version: i16) -> ResponseError {
     }
 }
 
-/// Whether an error answer of Produce carries the real log start: those raised while appending do.
+/// Whether a failed Produce reports the actual log start offset. Errors from the append checks do.
 pub fn has_log_start(error: &AppendError) -> bool {
     match error {
         AppendError::OutOfOrderSequence
@@ -65,7 +65,7 @@ pub fn has_log_start(error: &AppendError) -> bool {
     }
 }
 
-/// Fetch and ListOffsets.
+/// The code for Fetch and ListOffsets.
 pub fn read(error: &ReadError) -> ResponseError {
     match error {
         ReadError::OffsetOutOfRange => ResponseError::OffsetOutOfRange,
@@ -76,7 +76,7 @@ pub fn read(error: &ReadError) -> ResponseError {
     }
 }
 
-/// DeleteRecords.
+/// The code for DeleteRecords.
 pub fn delete_records(error: &TrimError) -> ResponseError {
     match error {
         TrimError::OffsetOutOfRange => ResponseError::OffsetOutOfRange,
@@ -86,11 +86,11 @@ pub fn delete_records(error: &TrimError) -> ResponseError {
     }
 }
 
-/// A partition that exists but is not open: in Metadata and DescribeTopicPartitions. As in Kafka,
-/// the cause makes no difference; kafkajs fails on any other code.
+/// The Metadata and DescribeTopicPartitions code for a partition that exists but is not open. As in
+/// Kafka, the cause makes no difference; kafkajs fails on any other code.
 pub(crate) const NO_LEADER: ResponseError = ResponseError::LeaderNotAvailable;
 
-/// A partition that exists but is not open: in Fetch, ListOffsets and other requests for its data.
+/// The code in Fetch, ListOffsets and other data requests for a partition that is not open.
 pub fn unavailable_partition(error: &AppendError) -> ResponseError {
     match error {
         AppendError::Storage(_) | AppendError::Offline(_) | AppendError::Full => {
@@ -110,7 +110,7 @@ pub fn unavailable_partition(error: &AppendError) -> ResponseError {
     }
 }
 
-/// CreateTopics, DeleteTopics, CreatePartitions, and the configs of topics.
+/// The code for CreateTopics, DeleteTopics, CreatePartitions and config changes.
 pub fn topic(error: &TopicError) -> ResponseError {
     match error {
         TopicError::InvalidName(_) => ResponseError::InvalidTopicException,
@@ -120,7 +120,7 @@ pub fn topic(error: &TopicError) -> ResponseError {
         | TopicError::NotMorePartitions(_)
         | TopicError::NoRoom(_) => ResponseError::InvalidPartitions,
         TopicError::InvalidConfig(_) => ResponseError::InvalidConfig,
-        // Not 40, as it is of a topic (KAFKA-13609).
+        // As in Kafka, a bad broker config does not get `INVALID_CONFIG (40)`; a topic's does.
         TopicError::NotDynamic(_) => ResponseError::InvalidRequest,
         TopicError::NotController => ResponseError::NotController,
         TopicError::Damaged(_) => ResponseError::KafkaStorageError,
@@ -128,7 +128,7 @@ pub fn topic(error: &TopicError) -> ResponseError {
     }
 }
 
-/// A name without a topic: in Metadata. A damaged topic makes clients look again.
+/// The Metadata code for a failed topic lookup. A corrupt topic makes clients retry.
 pub fn no_topic_in_metadata(reason: NoTopic) -> ResponseError {
     match reason {
         NoTopic::Unknown => ResponseError::UnknownTopicOrPartition,
@@ -136,7 +136,7 @@ pub fn no_topic_in_metadata(reason: NoTopic) -> ResponseError {
     }
 }
 
-/// A name without a topic: in requests for its data, and in DeleteTopics.
+/// The code for a failed topic lookup in data requests and DeleteTopics.
 pub fn no_topic(reason: NoTopic) -> ResponseError {
     match reason {
         NoTopic::Unknown => ResponseError::UnknownTopicOrPartition,

@@ -1,4 +1,4 @@
-//! Codes of transactional ids.
+//! Error codes for transaction requests.
 
 use coordinator::machine::group::GroupError;
 use coordinator::machine::group::offsets::{PrepareError, StageError};
@@ -7,8 +7,8 @@ use kafka_protocol::error::ResponseError;
 
 use crate::partition::AppendError;
 
-/// InitProducerId, AddPartitionsToTxn, AddOffsetsToTxn, EndTxn, DescribeTransactions and
-/// ListTransactions. What older versions know by another code the machine has named already.
+/// The code for InitProducerId, AddPartitionsToTxn, AddOffsetsToTxn, EndTxn, DescribeTransactions
+/// and ListTransactions. The state machine has already adapted the error to the request's version.
 pub fn txn(error: TxnError) -> ResponseError {
     match error {
         TxnError::InvalidRequest => ResponseError::InvalidRequest,
@@ -26,8 +26,8 @@ pub fn txn(error: TxnError) -> ResponseError {
     }
 }
 
-/// AddPartitionsToTxn between brokers (version 4 and later): who asks translates for its client,
-/// so the newer code is told.
+/// The code for AddPartitionsToTxn between brokers (v4 and later). Fencing is always
+/// `PRODUCER_FENCED (90)`, which the requesting broker translates for its client.
 pub fn txn_of_broker(error: TxnError) -> ResponseError {
     match error {
         TxnError::InvalidProducerEpoch => ResponseError::ProducerFenced,
@@ -35,8 +35,8 @@ pub fn txn_of_broker(error: TxnError) -> ResponseError {
     }
 }
 
-/// TxnOffsetCommit, while the transaction is looked at. Never 90; and 14, which the first versions
-/// did not know, is 15 in them.
+/// The TxnOffsetCommit code for a failed transaction check. This API never returns `PRODUCER_FENCED
+/// (90)`, nor `COORDINATOR_LOAD_IN_PROGRESS (14)` before v2.
 pub fn txn_offsets(error: TxnError, version: i16) -> ResponseError {
     let code = match error {
         TxnError::ProducerFenced => ResponseError::InvalidProducerEpoch,
@@ -45,7 +45,7 @@ pub fn txn_offsets(error: TxnError, version: i16) -> ResponseError {
     of_first_versions(code, version)
 }
 
-/// TxnOffsetCommit, for a transaction that the group is not in, or that has ended.
+/// The TxnOffsetCommit code if the group is not in the transaction, or the transaction has ended.
 pub fn not_in_txn(version: i16) -> ResponseError {
     if version >= 4 {
         ResponseError::TransactionAbortable
@@ -54,7 +54,7 @@ pub fn not_in_txn(version: i16) -> ResponseError {
     }
 }
 
-/// TxnOffsetCommit, while offsets are staged.
+/// The TxnOffsetCommit code for a failure to stage the offsets.
 pub fn stage(error: StageError, version: i16) -> ResponseError {
     match error {
         StageError::Prepare(PrepareError::Unsettled) => {
@@ -68,7 +68,7 @@ pub fn stage(error: StageError, version: i16) -> ResponseError {
     }
 }
 
-/// TxnOffsetCommit, for what the group refuses.
+/// The TxnOffsetCommit code for an error from the group.
 pub fn txn_group(error: GroupError, version: i16) -> ResponseError {
     of_first_versions(super::group(error), version)
 }
@@ -82,8 +82,9 @@ fn of_first_versions(code: ResponseError, version: i16) -> ResponseError {
     }
 }
 
-/// WriteTxnMarkers, while coordinators are asked what they have not finished. Who sends it asks a
-/// leader, and takes 6 for what passes; 14 it has never heard of here, and gives up.
+/// The WriteTxnMarkers code for a failed query of pending markers. The client addresses a partition
+/// leader, so it retries `NOT_LEADER_OR_FOLLOWER (6)` but gives up on `COORDINATOR_LOAD_IN_PROGRESS
+/// (14)`.
 pub fn undecided(error: TxnError) -> ResponseError {
     match error {
         TxnError::CoordinatorLoading => ResponseError::NotLeaderOrFollower,
@@ -91,9 +92,9 @@ pub fn undecided(error: TxnError) -> ResponseError {
     }
 }
 
-/// WriteTxnMarkers.
+/// The WriteTxnMarkers code for a failed append.
 pub fn marker(error: &AppendError) -> ResponseError {
-    // Who writes markers knows every code of the newest Produce.
+    // Clients that write markers know every code of the newest Produce version.
     super::append(error, 13)
 }
 

@@ -1,10 +1,10 @@
-//! A batch that is refused before it is classified (Produce).
+//! Produce error codes for a batch that fails validation, before the sequence and epoch checks.
 
 use kafka_protocol::error::ResponseError;
 
 use crate::partition::validate::ValidateError;
 
-/// The code of a refused batch; the same in every version of Produce.
+/// The code for an invalid batch; the same in every version of Produce.
 pub fn validate(error: &ValidateError) -> ResponseError {
     match error {
         ValidateError::InvalidRecord(_) | ValidateError::InvalidRecords(_) => {
@@ -18,8 +18,8 @@ pub fn validate(error: &ValidateError) -> ResponseError {
     }
 }
 
-/// Whether the answer carries the real log start, if the batch came as far as its partition: Kafka
-/// leaves it at -1 for damaged and for too large batches.
+/// Whether the response has the actual log start offset, provided the batch reached its partition.
+/// Kafka leaves it at -1 for corrupt and oversized batches.
 pub fn validate_has_log_start(error: &ValidateError) -> bool {
     match error {
         ValidateError::InvalidRecord(_)

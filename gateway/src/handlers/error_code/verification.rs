@@ -1,13 +1,13 @@
-//! The first batch of a transaction that the coordinator does not let through (Produce).
+//! Produce error codes for a transaction's first batch on a partition, if verification fails.
 
 use coordinator::machine::txn::TxnError;
 use kafka_protocol::error::ResponseError;
 
 use crate::broker::txns::Unverified;
 
-/// The code of a batch that is not verified.
+/// The code for a batch that the transaction coordinator did not verify.
 pub(crate) fn unverified(why: Unverified, version: i16) -> ResponseError {
-    // From v12 on clients know that a transaction before may still be under way.
+    // Only clients from v12 expect `CONCURRENT_TRANSACTIONS (51)` in a Produce response.
     let busy = if version >= 12 {
         ResponseError::ConcurrentTransactions
     } else {

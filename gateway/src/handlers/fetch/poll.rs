@@ -1,4 +1,4 @@
-//! The long poll of Fetch: looks at partitions, and waits until another look is worth it.
+//! The long poll of Fetch: reads the partitions, and waits until enough new data has arrived.
 
 use std::sync::Arc;
 
@@ -19,24 +19,24 @@ use crate::protocol::import::SOURCE_CONFIG;
 use crate::protocol::wire::fetch::FetchPartitionReply;
 use crate::protocol::wire::segment::Segment;
 
-/// Bytes that a partition takes in an answer beside its records, in memory and encoded.
+/// Bytes per partition of a response, in memory and encoded, excluding records.
 const REPLY: usize = 256;
 
-/// What one look at the partitions gave.
+/// The result of one read of all requested partitions.
 pub(super) struct Look {
     pub(super) replies: Vec<FetchPartitionReply>,
     /// Bytes of records.
     pub(super) bytes: usize,
-    /// What it holds of the budget, if it has records: for the partitions too, if they are many.
+    /// The reservation in the response budget, if records were read. Includes [`beside_records`].
     pub(super) room: Option<Room>,
-    /// Records were left out for lack of room: how many bytes would do.
+    /// Set if the budget was too low to return records: the bytes to reserve on the next attempt.
     starved: Option<usize>,
-    /// More may be there than the room allowed.
+    /// Whether the budget, rather than the request's limits, may have cut the read short.
     cut: bool,
 }
 
-/// Reads, and while there is too little and no error, waits for more. Nothing is held meanwhile:
-/// what there is when enough has come, or the time has passed, is read again.
+/// Reads until there are `min_bytes`, a partition fails or `max_wait` expires. No records are held
+/// while waiting: they are read again afterwards.
 pub(super) async fn poll(
     broker: &Broker,
     targets: &mut [Target],
@@ -65,8 +65,8 @@ pub(super) async fn poll(
         drop(look);
         tokio::select! {
             biased;
-            // The broker stops, the time has passed, or others wait for what the request holds:
-            // answer with what there is.
+            // Respond with the available data on shutdown, at the deadline, or when another request
+            // needs this one's share of the request budget.
             () = broker.stopping() => last = true,
             () = &mut deadline => last = true,
             () = wanted(held) => last = true,
@@ -76,18 +76,18 @@ pub(super) async fn poll(
     }
 }
 
-/// A partition, and what there was of it before the look.
+/// A subscription to a partition's offsets, with their values before the read (`then`).
 struct Watch {
     partition: Arc<Partition>,
     from: i64,
     then: Visible,
     changes: watch::Receiver<Visible>,
-    /// Bytes that have come since.
+    /// Bytes that have become readable since `then`.
     more: u64,
 }
 
 impl Watch {
-    /// To be made before the look, so that nothing between the two is missed.
+    /// Must be called before the read, so that no append in between is missed.
     fn new(broker: &Broker, target: &mut Target, by_id: bool) -> Option<Self> {
         loop {
             let partition = target.partition.as_ref().ok()?.clone();
@@ -106,14 +106,14 @@ impl Watch {
         }
     }
 
-    /// Itself, once something has happened.
+    /// Waits for the partition to change.
     async fn changed(mut self) -> Self {
-        // The sender is in the partition.
+        // Cannot fail: `self.partition` keeps the sender alive.
         self.changes.changed().await.unwrap_or_default();
         self
     }
 
-    /// Counts what has come; `None` if there may be an error to tell.
+    /// Returns the bytes added since the read; `None` if the fetch may now fail.
     fn count(&mut self, isolation: Isolation) -> Option<u64> {
         let now = *self.changes.borrow_and_update();
         if now.log_start > self.from || self.partition.is_closed() {
@@ -124,8 +124,8 @@ impl Watch {
     }
 }
 
-/// Waits until so many bytes have come that a look is worth it, since each reads all that there is;
-/// or until there may be an error to tell. Only what changed is looked at, however many there are.
+/// Waits until `missing` bytes have arrived or the fetch may fail. Counting avoids rereading all
+/// records after every append, and a wake-up visits only the partition that changed.
 async fn gathered(watches: Vec<Watch>, missing: usize, isolation: Isolation) {
     let mut changes: FuturesUnordered<_> = watches.into_iter().map(Watch::changed).collect();
     let mut more = 0_u64;
@@ -149,7 +149,7 @@ async fn wanted(held: Option<&Admitted>) {
     }
 }
 
-/// Reads as much as there is room for; without records if there is none.
+/// Reads as many records as the response budget allows; only offsets if it allows none.
 async fn look(
     answers: &AnswerBudget,
     targets: &[Target],
@@ -188,7 +188,7 @@ async fn look(
     }
 }
 
-/// What an answer of so many partitions takes beside its records, if that is much.
+/// A response's per-partition overhead in bytes; 0 if it is too small to budget.
 pub(super) fn beside_records(partitions: usize) -> usize {
     if partitions > FEW {
         partitions * REPLY
@@ -197,7 +197,7 @@ pub(super) fn beside_records(partitions: usize) -> usize {
     }
 }
 
-/// Bytes that the records of an answer may have, going by the limits; `None` without any.
+/// The most record bytes that the request's limits allow; `None` if no partition has new records.
 fn wanted_bytes(targets: &[Target], limits: Limits) -> Option<usize> {
     let readable = targets.iter().filter(|target| {
         let led = target.partition.as_ref().ok();
@@ -215,7 +215,7 @@ async fn read_all(targets: &[Target], limits: Limits, records: bool) -> Vec<Fetc
     for target in targets {
         let reply = match &target.partition {
             Ok(partition) => {
-                // Without records only what needs no reading is answered.
+                // `None` returns offsets and errors without reading records.
                 let left = records.then_some(left);
                 read_one(partition, target, limits, left, any).await
             }
@@ -239,7 +239,7 @@ async fn read_one(
     any: bool,
 ) -> Result<FetchPartitionReply, ResponseError> {
     let wish = &target.wish;
-    // Fetch takes any negative one for none.
+    // In Fetch, any negative epoch means "no epoch".
     partition
         .check_leader_epoch(wish.current_leader_epoch.max(-1))
         .map_err(|error| error_code::read(&error))?;
@@ -259,7 +259,7 @@ async fn read_one(
         return Ok(reply(target.key.partition, visible, limits.isolation));
     }
     let (from, isolation) = (wish.fetch_offset, limits.isolation);
-    // Only the first batch of the answer may be larger than what is asked for.
+    // Only the response's first batch may exceed the limit.
     let outcome = if any {
         partition.read_within(from, limit, isolation).await
     } else {
@@ -270,7 +270,8 @@ async fn read_one(
     reply.records = outcome.batches.into_iter().map(Segment::from).collect();
     let topic = target.topic.as_ref();
     if topic.is_some_and(|topic| topic.configs.contains_key(SOURCE_CONFIG)) {
-        // Empty batches fill the source's gaps. Only the last one is needed, to advance the reader.
+        // In a mirror topic, empty batches fill the source's offset gaps. Only a trailing one is
+        // needed, to advance the consumer.
         let last = reply.records.pop();
         reply.records.retain(|batch| batch.len() > HEADER_LEN);
         reply.records.extend(last);
@@ -279,8 +280,8 @@ async fn read_one(
     Ok(reply)
 }
 
-/// Where the reader's log and this one part, if they do: the epoch of what it read last ended here
-/// before the offset that it asks for.
+/// Detects log truncation: returns the diverging epoch if this log lacks the consumer's last
+/// fetched epoch, or that epoch ends before the fetch offset.
 async fn diverging(
     partition: &Partition,
     wish: &FetchWish,

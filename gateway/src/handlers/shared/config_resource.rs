@@ -1,4 +1,4 @@
-//! Config resources: what DescribeConfigs, AlterConfigs and IncrementalAlterConfigs are about.
+//! Config resources, shared by DescribeConfigs, AlterConfigs and IncrementalAlterConfigs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,15 +11,15 @@ use crate::config::topic_config::keys::{self, TopicKey};
 use crate::config::topic_config::{self, ConfigOp};
 use crate::handlers::error_code;
 
-/// Topics.
+/// The resource type of a topic.
 pub(crate) const TOPIC: i8 = 2;
-/// Brokers.
+/// The resource type of a broker.
 pub(crate) const BROKER: i8 = 4;
-/// The loggers of a broker.
+/// The resource type of a broker's loggers.
 pub(crate) const BROKER_LOGGER: i8 = 8;
-/// Subscriptions to the metrics of clients.
+/// The resource type of a client metrics subscription.
 pub(crate) const CLIENT_METRICS: i8 = 16;
-/// Groups.
+/// The resource type of a group.
 pub(crate) const GROUP: i8 = 32;
 
 /// A resource whose configs are served here.
@@ -29,13 +29,13 @@ pub(crate) enum Resource {
     Topic(String),
     /// This broker.
     Broker,
-    /// What holds for every broker unless it says otherwise.
+    /// The cluster-wide defaults, which a broker's own configs override.
     EveryBroker,
     /// A group, which need not exist.
     Group(String),
 }
 
-/// Why a resource was refused.
+/// The error code and message for a rejected resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Refusal {
     pub(crate) code: ResponseError,
@@ -51,7 +51,7 @@ impl Refusal {
     }
 }
 
-/// The resource of a type and a name.
+/// Parses a resource type and name.
 pub(crate) fn find(broker: &Broker, kind: i8, name: &str) -> Result<Resource, Refusal> {
     let invalid = |message: String| Refusal::new(ResponseError::InvalidRequest, message);
     match kind {
@@ -87,17 +87,17 @@ pub(crate) fn has_no_configs(broker: &Broker, kind: i8, name: &str) -> Result<bo
     }
 }
 
-/// What a request wants of the configs of a resource.
+/// A requested change to a resource's configs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// These and no others.
+    /// Replaces all configs (AlterConfigs).
     Replace(BTreeMap<String, String>),
-    /// One after the other.
+    /// Applies the operations in order (IncrementalAlterConfigs).
     Operations(Vec<(String, ConfigOp)>),
 }
 
 impl Change {
-    /// `find` finds the keys of the resource.
+    /// Returns the new configs. `find` looks up the definition of a key for this resource type.
     fn apply(
         self,
         current: &BTreeMap<String, String>,
@@ -118,9 +118,9 @@ pub(crate) async fn alter(
     change: Change,
     validate_only: bool,
 ) -> Result<(), Refusal> {
-    // One that is refused waits for nothing, and a request has many.
+    // A rejected resource never awaits, so a request with many would otherwise block the thread.
     tokio::task::yield_now().await;
-    // The controller changes the configs of other brokers for them.
+    // The controller also alters the configs of other brokers.
     let id = name
         .parse()
         .ok()
@@ -155,7 +155,7 @@ fn refuse(error: &TopicError) -> Refusal {
     Refusal::new(error_code::topic(error), error.to_string())
 }
 
-/// In Kafka's order: the name, the configs, whether there is such a topic.
+/// Checks in Kafka's order: the name, the configs, then whether the topic exists.
 async fn alter_topic(
     broker: &Broker,
     name: &str,
@@ -207,7 +207,7 @@ pub(crate) fn repeated<'a>(
     repeated
 }
 
-/// The answer to a resource that is named more than once.
+/// The error for a duplicate resource.
 pub(crate) fn once_only() -> Refusal {
     Refusal::new(
         ResponseError::InvalidRequest,
@@ -215,7 +215,7 @@ pub(crate) fn once_only() -> Refusal {
     )
 }
 
-/// Refuses configs of one resource that are named more than once, or have no value but need one.
+/// Rejects a resource with duplicate config keys, or with a null where a value is required.
 pub(crate) fn check_entries<'a>(
     entries: impl Iterator<Item = (&'a StrBytes, bool)>,
 ) -> Result<(), Refusal> {

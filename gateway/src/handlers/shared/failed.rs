@@ -1,4 +1,4 @@
-//! The response that fails the whole of a request to the controller.
+//! Builds the response that fails every item of a controller request with one error.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use kafka_protocol::messages as kp;
 use crate::handlers::text;
 use crate::protocol::api::{ApiRequest, ApiResponse};
 
-/// The response to a change, unless writing it to the volume failed.
+/// Returns the response, or `KAFKA_STORAGE_ERROR (56)` if the write to the volume failed.
 pub(crate) fn unless_written(
     request: &ApiRequest,
     outcome: Result<ApiResponse, NodeError>,

@@ -9,7 +9,7 @@ use crate::broker::{Broker, Confirmed};
 use crate::handlers::error_code;
 use crate::partition::Partition;
 
-/// The partition, if this broker is still its leader according to the volume.
+/// Returns the partition after confirming on the volume that this broker still leads it (INV-V2).
 pub(crate) async fn partition(
     broker: &Broker,
     topic: &StrBytes,

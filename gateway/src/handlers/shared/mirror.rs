@@ -1,4 +1,4 @@
-//! Who may create, fill and promote mirror topics.
+//! Authorization for creating, importing into and promoting mirror topics.
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
@@ -33,7 +33,7 @@ pub(crate) fn authorize(broker: &Broker, context: &RequestContext) -> Result<(),
     Err(Refusal::new(ResponseError::ClusterAuthorizationFailed, why))
 }
 
-/// The same, if a request names a mirror config.
+/// Calls [`authorize`] if the request names a mirror config.
 pub(crate) fn authorize_configs<'a>(
     broker: &Broker,
     context: &RequestContext,

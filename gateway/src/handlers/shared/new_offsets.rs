@@ -1,4 +1,4 @@
-//! Offsets that OffsetCommit and TxnOffsetCommit bring: what can be said of each without its group.
+//! Per-partition validation for OffsetCommit and TxnOffsetCommit, before the group is consulted.
 
 use std::sync::Arc;
 
@@ -18,13 +18,13 @@ pub(crate) struct Asked<'a> {
     pub(crate) metadata: Option<&'a StrBytes>,
 }
 
-/// A partition, with its code if it fails on its own.
+/// A partition index, with an error code if it failed validation.
 type Judged = (i32, Option<ResponseError>);
 
-/// Partitions by topic, in the order of the request.
+/// Validation results by topic, in request order.
 pub(crate) struct Outcomes(Vec<(TopicName, Vec<Judged>)>);
 
-/// Judges every offset; those that are good go to `offsets`.
+/// Validates every offset, and appends the valid ones to `offsets`.
 pub(crate) fn judge<'a, P: Iterator<Item = Asked<'a>>>(
     broker: &Broker,
     topics: impl Iterator<Item = (&'a TopicName, P)>,
@@ -61,27 +61,27 @@ pub(crate) fn judge<'a, P: Iterator<Item = Asked<'a>>>(
             };
             partitions.push((asked.partition, code));
         }
-        // A copy, so that it does not hold the frame.
+        // Copied, so that the name does not keep the request's buffer alive.
         outcomes.push((TopicName(crate::handlers::text(topic)), partitions));
     }
     Outcomes(outcomes)
 }
 
-/// Whether a text is longer than `max`, in UTF-16 code units: the key is named after bytes, and
-/// Kafka compares this length.
+/// Whether `text` has more than `max` UTF-16 code units. Kafka compares that length, although the
+/// config is named `offset.metadata.max.bytes`.
 fn is_longer(text: &str, max: usize) -> bool {
-    // It has no more of them than bytes.
+    // A string never has more code units than bytes, so most need no counting.
     text.len() > max && text.encode_utf16().count() > max
 }
 
 impl Outcomes {
-    /// Whether a partition exists: without one the group is not asked.
+    /// Whether any of the partitions exists. If none does, the group is not consulted.
     pub(crate) fn any_exists(&self) -> bool {
         let mut partitions = self.0.iter().flat_map(|(_, partitions)| partitions);
         partitions.any(|(_, code)| *code != Some(ResponseError::UnknownTopicOrPartition))
     }
 
-    /// Codes by topic and partition; `failed` is that of every partition that exists.
+    /// Error codes by topic and partition. `failed`, if set, applies to every existing partition.
     pub(crate) fn codes(
         self,
         failed: Option<ResponseError>,

@@ -1,6 +1,6 @@
-//! The operations that exist on each kind of resource, as bit fields.
+//! The ACL operations of each resource type, as `authorized_operations` bit fields.
 
-/// Not asked for.
+/// The value when the client did not request authorized operations.
 pub(crate) const NOT_GIVEN: i32 = i32::MIN;
 /// On the cluster: create, alter, describe, cluster action, describe and alter configs, idempotent
 /// write.

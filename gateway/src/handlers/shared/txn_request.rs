@@ -1,4 +1,4 @@
-//! What the handlers of transactional ids share.
+//! Helpers shared by the transaction handlers.
 
 use std::future::Future;
 use std::net::IpAddr;
@@ -13,9 +13,9 @@ use store_adapter::runtime::BoxFuture;
 use crate::broker::Broker;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
-/// An answer that is begun at once: what it decides is ordered before the next request of the
-/// connection is read, and becomes durable together with that. The rest settles by itself, with the
-/// request's turn (`crate::protocol::turns`).
+/// Polls the response future once, so that its state change is queued before the connection's next
+/// request is read and the two can share a write. The rest runs while the request holds its turn
+/// (`crate::protocol::turns`), which delays later requests for the same transactional ID.
 pub(crate) fn begun(
     answer: impl Future<Output = ApiResponse> + Send + 'static,
 ) -> Staged<ApiResponse> {
@@ -26,7 +26,7 @@ pub(crate) fn begun(
     }
 }
 
-/// Who asks, for people who look at the transaction.
+/// The client's ID, address and software, recorded for operators who inspect the transaction.
 pub(crate) fn client(context: &RequestContext) -> Client {
     let connection = &context.connection;
     let software = connection.software.get();
@@ -44,7 +44,7 @@ pub(crate) fn client(context: &RequestContext) -> Client {
     }
 }
 
-/// The session that a request names.
+/// The producer ID and epoch of a request.
 pub(crate) fn session(pid: ProducerId, epoch: i16) -> Session {
     Session {
         pid: ids::ProducerId(pid.0),
@@ -52,8 +52,8 @@ pub(crate) fn session(pid: ProducerId, epoch: i16) -> Session {
     }
 }
 
-/// Whether the request may be another broker's, or an administrator's. Without an authorizer, that
-/// is a client on the broker's own host. The simulation has no addresses.
+/// Whether the client may act as a broker or administrator. Without an authorizer, it must be on
+/// the broker's host. Simulated connections have no address and always pass.
 pub(crate) fn is_from_cluster(broker: &Broker, context: &RequestContext) -> bool {
     if broker.has_authorizer() {
         return broker.access(context).may_administer();
@@ -64,14 +64,14 @@ pub(crate) fn is_from_cluster(broker: &Broker, context: &RequestContext) -> bool
     peer.is_none_or(|peer| is_own_host(peer, local))
 }
 
-/// Whether a client is on the broker's own host. Who connects there to another address than
-/// loopback, such as the one that Metadata tells, comes from that very address.
+/// Whether a client is on the broker's host. A local client that connects to a non-loopback
+/// address, such as the advertised one, has that same address as its source.
 fn is_own_host(peer: IpAddr, local: Option<IpAddr>) -> bool {
     let peer = peer.to_canonical();
     peer.is_loopback() || local.is_some_and(|local| local.to_canonical() == peer)
 }
 
-/// A transactional id that outlives its request.
+/// Copies a transactional ID so that it can outlive the request.
 pub(crate) fn shared_id(id: &str) -> Arc<str> {
     id.into()
 }
