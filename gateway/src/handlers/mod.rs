@@ -68,14 +68,15 @@ use crate::protocol::api::{
 use crate::protocol::turns::{Key, Keys, Turn};
 use crate::protocol::wire::codec;
 
-/// From this many bytes on an answer is made only when there is room for it.
+/// A response of at least this size must first reserve memory from the response budget.
 const ROOM_FROM: usize = 64 << 10;
 
 impl Broker {
-    /// Runs the first stage of a request, in its place among those of its connection; the second
-    /// is inside the response. This is the whole gateway without sockets, as the simulation drives
-    /// it. Only a Produce that opens a transaction waits here, and not for long. The future must
-    /// not be dropped half-way.
+    /// Runs a request's first stage, in order with the other requests of its connection. The
+    /// returned [`Staged`] holds the second stage. This is the whole gateway without sockets, as
+    /// the simulation drives it. The first stage waits only for conflicting earlier requests or, in
+    /// Produce, for validation and transaction verification. The future must not be dropped before
+    /// it completes (`INV-W2`).
     pub async fn call(
         self: &Arc<Self>,
         context: &RequestContext,
@@ -191,8 +192,9 @@ async fn handle(
     }
 }
 
-/// Waits for what has to be settled before, among requests that overlap, and takes its turn.
-/// Produce sees to itself; what stands alone has nothing to wait for.
+/// Waits for the connection's earlier requests with the same transactional ID, producer or group
+/// (`INV-W2`). Returns a [`Turn`] if later ones must wait for this request. Produce does its own
+/// ordering, and the remaining APIs need none here.
 async fn in_its_place(
     context: &RequestContext,
     request: &ApiRequest,
@@ -237,8 +239,8 @@ async fn in_its_place(
     Turn::next(connection, keys).await.map(Some)
 }
 
-/// The answer that `build` makes. A large one is not kept while it waits for its turn: it is made
-/// again then, when the budget for answers has room for it.
+/// Builds a response within the response memory budget. A large response is not held while it is
+/// queued: it is rebuilt when it is next to be sent and the budget has space.
 fn bounded(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -253,7 +255,7 @@ fn bounded(
     }
 }
 
-/// The same for an answer whose turn it is.
+/// Like [`bounded`], for a response that is already next to be sent.
 async fn in_turn(
     broker: &Arc<Broker>,
     version: i16,
@@ -265,7 +267,7 @@ async fn in_turn(
     }
 }
 
-/// What `build` makes, or if that is large, its bytes.
+/// Builds the response and returns it if it is small. Otherwise returns its size as `Err`.
 fn small(
     broker: &Arc<Broker>,
     version: i16,
@@ -291,12 +293,12 @@ async fn filled(
     response
 }
 
-/// Text for an answer.
+/// Copies a string for a response.
 fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-/// Text that outlives its request: copied, so that it does not hold the frame.
+/// Copies a string that outlives its request, so that it does not keep the frame allocated.
 fn shared_text(text: &StrBytes) -> Arc<str> {
     text.as_str().into()
 }

@@ -1,16 +1,18 @@
 //! Produce (key 0), versions 3 to 13.
 //!
-//! v3 transactional id; v5 log start; v8 record errors; v10 current leader on error 6; v12 the
-//! client speaks TV2; v13 topics by id. Order of checks: Kafka's (`KafkaApis.handleProduceRequest`,
-//! `ReplicaManager.handleProduceAppend`, `UnifiedLog`).
+//! v3 adds the transactional ID, v5 the log start offset, v8 record errors, v10 the current leader
+//! with `NOT_LEADER_OR_FOLLOWER (6)`, v12 transaction protocol version 2, and v13 topic IDs. Checks
+//! run in Kafka's order (`KafkaApis.handleProduceRequest`, `ReplicaManager.handleProduceAppend`,
+//! `UnifiedLog`).
 //!
-//! Differences from Kafka: acks=1 is answered like acks=all (one commit); null records, records
-//! that do not decode and gaps in offset deltas are answered with 87; the same partition twice in
-//! one request is 87 for it and nothing of it is appended.
+//! Differences from Kafka: acks=1 waits for the same commit as acks=all. Null records, undecodable
+//! records and gaps in offset deltas get `INVALID_RECORD (87)`. So does a partition listed twice in
+//! one request, and none of its batches is appended.
 //!
-//! The first batch of a transaction on a partition waits for the coordinator, at most 100 ms
-//! (KIP-890), and is ordered then. What transactions of other producers send on the connection goes
-//! on meanwhile; batches of no transaction that come behind it wait in their first stage.
+//! A transaction's first batch on a partition is queued only after verification with the
+//! coordinator (KIP-890), which waits at most 100 ms. Meanwhile, other producers' transactional
+//! requests on the connection proceed, and later non-transactional batches wait in their first
+//! stage.
 
 mod answers;
 mod judged;
@@ -41,11 +43,11 @@ use crate::partition::{AppendError, Appended, Opening, Partition, Ticket};
 use crate::protocol::api::{ApiResponse, CloseReason, RequestContext, Staged};
 use crate::protocol::turns::{Key, Keys, Turn};
 
-/// Where an answer stands: topic and partition within the request.
+/// A partition's position in the request and response: indexes into the topic and partition arrays.
 type Place = (usize, usize);
 
-/// The least time that a commit is waited for. Kafka's `timeout_ms` bounds only the wait for other
-/// replicas: an append to the leader's own log is finished whatever it says, also 0 or negative.
+/// Minimum wait for a commit. In Kafka, `timeout_ms` bounds only the wait for replicas: the
+/// leader's own append completes even if the timeout is zero or negative.
 const COMMIT_PATIENCE_MIN: Duration = Duration::from_secs(1);
 
 /// One partition of the request after the first stage.
@@ -58,33 +60,34 @@ enum Outcome {
     },
 }
 
-/// Why a partition is refused before the append path.
+/// Why a batch is rejected without being queued.
 enum Refusal {
     Code(ResponseError),
     Invalid(ValidateError, Option<i64>),
 }
 
-/// What `log_append_time_ms` says on success.
+/// Determines `log_append_time_ms` in a successful response.
 #[derive(Clone, Copy)]
 enum Timestamp {
     Create,
     LogAppend(i64),
 }
 
-/// A request before its batches are ordered.
+/// A request whose batches are not yet queued.
 struct Unordered {
     broker: Arc<Broker>,
     context: RequestContext,
     request: ProduceRequest,
-    /// What refuses all of it.
+    /// An error that rejects every partition of the request.
     whole: Option<ResponseError>,
     hosted: Vec<Result<Arc<HostedTopic>, ResponseError>>,
     duplicates: BTreeSet<Place>,
-    /// What was judged before anything is ordered.
+    /// Validation results for the batches that needed decompression or recompression.
     judged: Judged,
 }
 
-/// First stage: verify, validate, classify, queue. Second stage: the commits.
+/// The first stage validates, verifies, deduplicates and queues the batches. The second stage waits
+/// for their commits.
 pub(crate) async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -97,7 +100,7 @@ pub(crate) async fn handle(
     let turns = &context.connection.turns;
     let keys = batches.keys(&request);
     let free = if batches.others {
-        // What is of no transaction lies in the log behind all that came before it.
+        // Non-transactional batches must be appended after all earlier batches of the connection.
         turns.none().await
     } else {
         let with_others = || keys.iter().cloned().chain([Key::OtherBatches]).collect();
@@ -122,7 +125,7 @@ pub(crate) async fn handle(
     let (places, candidates) = unordered.candidates();
     match txns::look(broker, context.version, candidates) {
         Looked::Known(verified) => unordered.now(&places.into_iter().zip(verified).collect()),
-        // Its connection may be closed for it, and is then closed at once.
+        // With acks=0 an error closes the connection, which must happen before the next request.
         Looked::Asks(question) if unordered.request.acks == 0 => {
             let verified = unordered.ask(places, question).await;
             unordered.now(&verified)
@@ -132,7 +135,7 @@ pub(crate) async fn handle(
 }
 
 impl Unordered {
-    /// Orders the batches.
+    /// Queues or rejects each partition's batch.
     fn order(&mut self, verified: &BTreeMap<Place, Verification>) -> Vec<(Place, Outcome)> {
         let mut judged = std::mem::take(&mut self.judged);
         let mut outcomes = Vec::new();
@@ -165,8 +168,8 @@ impl Unordered {
         Staged::Later(Box::pin(answer.answer(outcomes)))
     }
 
-    /// Orders the batches when their coordinator has answered: now, or in a task of its own. What
-    /// its client sends behind it, or that it goes away, makes no difference.
+    /// Queues the batches after transaction verification: inline if the result is ready, otherwise
+    /// in a separate task. Neither later requests nor a disconnect affect it (`INV-W2`).
     fn verified(
         mut self,
         keys: Keys,
@@ -194,7 +197,7 @@ impl Unordered {
         };
         drop(runtime.spawn("produce-verified", Box::pin(task)));
         Staged::Later(Box::pin(async move {
-            // Without an outcome nothing is said about what may have been appended.
+            // If the task ended without a result, every partition reports an unknown outcome.
             let outcomes = wait.await.unwrap_or_default();
             answer.answer(outcomes).await
         }))
@@ -241,7 +244,7 @@ impl Unordered {
     ) -> Outcome {
         let version = self.context.version;
         let refuse = |code| Outcome::Refused(Refusal::Code(code));
-        // One that does not serve now is asked all the same: it remembers what it refused.
+        // Include partitions that are not serving: they must remember the batches they reject.
         let Some(partition) = hosted.any_partition(data.index) else {
             return refuse(ResponseError::UnknownTopicOrPartition);
         };
@@ -283,7 +286,7 @@ impl Unordered {
     }
 }
 
-/// The topics of a request, in its order.
+/// Resolves the request's topics, in request order. Rejects read-only mirrors.
 fn find_topics(
     broker: &Broker,
     context: &RequestContext,
@@ -306,7 +309,7 @@ fn find_topics(
     topics.iter().map(|topic| writable(find(topic)?)).collect()
 }
 
-/// Partitions that are named more than once.
+/// Positions of the partitions that are listed more than once.
 fn duplicate_partitions(topics: &[TopicProduceData]) -> BTreeSet<Place> {
     let mut first = BTreeMap::new();
     let mut duplicates = BTreeSet::new();
@@ -322,8 +325,8 @@ fn duplicate_partitions(topics: &[TopicProduceData]) -> BTreeSet<Place> {
     duplicates
 }
 
-/// acks=0: queued is all that is promised; a partition that fails closes the connection, now or
-/// when that is known.
+/// Handles acks=0, which has no response. A failure on any partition closes the connection, either
+/// immediately or when its commit fails.
 fn unacknowledged(outcomes: Vec<(Place, Outcome)>, version: i16) -> Staged<ApiResponse> {
     let close = move |code: ResponseError| CloseReason::UnacknowledgedError(code.code());
     let mut queued = Vec::new();
@@ -355,7 +358,7 @@ fn unacknowledged(outcomes: Vec<(Place, Outcome)>, version: i16) -> Staged<ApiRe
     }))
 }
 
-/// An answer before anything is known of its partitions.
+/// A response whose partition results are still pending.
 struct Answering {
     broker: Arc<Broker>,
     version: i16,
@@ -365,7 +368,7 @@ struct Answering {
 }
 
 impl Answering {
-    /// Every partition is said to have failed in a way that leaves open whether it did.
+    /// Initializes every partition with the error for an unknown outcome.
     fn of(unordered: &Unordered) -> Self {
         let version = unordered.context.version;
         let unknown = failed(error_code::append(&AppendError::Uncertain, version), None);
@@ -391,7 +394,7 @@ impl Answering {
         }
     }
 
-    /// Fills in what became of each partition.
+    /// Waits for the commits and fills in each partition's result.
     async fn answer(mut self, outcomes: Vec<(Place, Outcome)>) -> ApiResponse {
         let mut deadline = Some(self.broker.env().clock.sleep(self.timeout));
         for ((t, p), outcome) in outcomes {
@@ -427,8 +430,8 @@ impl Answering {
     }
 }
 
-/// The ticket's answer, or a time-out once `deadline` has passed. Giving up waiting cancels
-/// nothing.
+/// Waits for the append's result, or returns `TimedOut` after `deadline`. A timeout does not cancel
+/// the append.
 async fn within(
     ticket: Ticket,
     deadline: &mut Option<BoxFuture<'static, ()>>,

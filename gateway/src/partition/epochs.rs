@@ -1,22 +1,24 @@
-//! Where leader epochs end. The log itself is the history: every batch carries the epoch under
-//! which it was appended, and epochs only grow along a log, so halving finds the place.
+//! Leader epoch lookups for OffsetForLeaderEpoch and ListOffsets.
+//!
+//! There is no epoch checkpoint file. Every batch carries the leader epoch of its append, and
+//! epochs never decrease along a log, so a binary search of the log finds where one ends.
 
 use store_adapter::batch::{BatchHeader, IMPORTED_EPOCH};
 use store_adapter::store::StoreError;
 
 use super::{ListedOffset, Partition, ReadError, Visible, caught_up};
 
-/// The largest epoch of the log that is not above the one asked for, and the offset behind it.
+/// The log's largest leader epoch at or below the requested one, and its exclusive end offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EpochEnd {
-    /// Leader epoch, -1 when the one asked for is above every known one.
+    /// Leader epoch, or -1 if the requested epoch is negative or above the current one.
     pub epoch: i32,
-    /// Offset, -1 likewise.
+    /// End offset, or -1 in the same cases.
     pub end_offset: i64,
 }
 
 impl EpochEnd {
-    /// The epoch asked for is not known.
+    /// The result for an unknown epoch.
     pub const UNKNOWN: Self = Self {
         epoch: -1,
         end_offset: -1,
@@ -24,7 +26,7 @@ impl EpochEnd {
 }
 
 impl Partition {
-    /// Where `epoch` ends in this log, of what is durable.
+    /// Finds the end offset of `epoch`, considering only durable batches.
     ///
     /// # Errors
     /// If the log can't be read.
@@ -38,11 +40,11 @@ impl Partition {
         }
     }
 
-    /// The first offset of the log, and the epoch of what is there: the current one while there is
-    /// nothing, none if it can't be read.
+    /// Returns the log start offset and the leader epoch of the batch there. The epoch is the
+    /// current one if the log is empty, and -1 if the batch can't be read.
     ///
     /// # Errors
-    /// If the log begins nowhere any more.
+    /// If the store reports the log start offset as out of range although it has not moved.
     pub async fn earliest(&self) -> Result<ListedOffset, ReadError> {
         loop {
             let visible = self.visible();
@@ -66,7 +68,8 @@ impl Partition {
         }
     }
 
-    /// A trim has overtaken a look at what was visible: where the log begins now it goes on.
+    /// Handles an out-of-range read. Returns `Ok` if a concurrent trim moved the log start offset
+    /// since `seen`, in which case the caller retries.
     fn overtaken(&self, seen: Visible) -> Result<(), ReadError> {
         self.follow_log_start();
         if self.visible().log_start == seen.log_start {
@@ -87,12 +90,12 @@ impl Partition {
                 end_offset: end,
             });
         }
-        // The first batch above `epoch` begins in `low..=high`; below `low` none is above it.
+        // The first batch with a higher epoch begins in `low..=high`; there is none below `low`.
         let (mut low, mut high) = (start, end);
-        // Behind the epoch, at the most: where that was is not known once compaction took its last
-        // batches, and who was told of less would believe that records were lost.
+        // An upper bound on the epoch's end. The exact end is unknown once compaction has removed
+        // its last batches, and a lower offset would make clients detect a truncation.
         let mut behind = end;
-        // Of the epoch asked for there may be nothing: it ends where the log begins.
+        // If no batch has this epoch or a lower one, the epoch ends at the log start offset.
         let mut floor = epoch;
         while low < high {
             let middle = low + (high - low) / 2;
@@ -170,7 +173,7 @@ mod tests {
         let asked = [3, 2, 1, 0, 9, -1];
         let expected = [(3, 30), (1, 20), (1, 20), (0, 0), (-1, -1), (-1, -1)];
         assert_eq!(ends(&led, &asked).await, expected);
-        // The answer is the same wherever the log begins, as long as the epoch has records.
+        // Trimming does not change the result while the epoch still has records.
         led.delete_records(15).await.unwrap();
         assert_eq!(ends(&led, &[2, 0]).await, [(1, 20), (0, 15)]);
         append(&lead(&store, 7).await, 1).await;

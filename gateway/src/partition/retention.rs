@@ -1,9 +1,9 @@
-//! Retention: which records of a partition are old enough, or too many, and go.
+//! Time- and size-based retention (`retention.ms`, `retention.bytes`).
 //!
-//! As in Kafka a segment goes as a whole, from the log's start on. Segments are not files here:
-//! they are counted from the log's start, over the pieces that the store keeps account of, and
-//! one ends where `segment.bytes` or `segment.ms` would close it (docs/decisions/0004). They are
-//! the same at every look, since a log only ever begins where one of them does.
+//! As in Kafka, whole segments are deleted, oldest first. Segments are virtual here: starting at
+//! the log start offset, the store's index entries ([`Piece`]) are grouped until `segment.bytes` or
+//! `segment.ms` would roll a segment. Retention moves the log start offset only to a segment
+//! boundary, so each check finds the same boundaries.
 
 use parking_lot::Mutex;
 use store_adapter::store::Piece;
@@ -11,36 +11,36 @@ use store_adapter::store::Piece;
 use super::{Partition, TrimError, Visible};
 pub use crate::config::RetentionRules;
 
-/// Bytes of pieces that are looked at first, which is one piece: mostly it shows that nothing goes.
-/// Each further look takes twice as many.
+/// Size of the first query for pieces. It returns one piece, which usually shows that nothing has
+/// expired. Each further query doubles the size.
 const FIRST_BYTES: u64 = 1;
-/// The most bytes of pieces of one look.
+/// Maximum log bytes requested in one query for pieces.
 pub(super) const MOST_BYTES: u64 = 1 << 30;
 
-/// A partition at the moment of the decision.
+/// A partition's state at the time of a retention check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Held {
-    /// First offset.
+    /// Log start offset.
     pub start: i64,
-    /// Nothing at or behind it may go: the high watermark, or the first offset of an open
-    /// transaction.
+    /// Nothing at or after this offset may be deleted: the high watermark, or the first offset of
+    /// an open transaction.
     pub upto: i64,
-    /// Bytes of the log.
+    /// Size of the log in bytes.
     pub bytes: u64,
-    /// The time, ms since the Unix epoch.
+    /// Current time, in ms since the Unix epoch.
     pub now_ms: i64,
 }
 
-/// Decides, piece by piece, where a log should begin.
+/// Computes the new log start offset from a log's pieces, in offset order.
 #[derive(Debug, Clone)]
 pub struct Judge {
     rules: RetentionRules,
     held: Held,
-    /// Behind the last segment that goes.
+    /// End offset of the last expired segment.
     start: i64,
-    /// Bytes of the log that are left.
+    /// Log size without the expired segments.
     bytes: u64,
-    /// The segment that is gathered.
+    /// The segment being accumulated.
     segment: Option<Segment>,
 }
 
@@ -53,7 +53,7 @@ struct Segment {
 }
 
 impl Judge {
-    /// Nothing judged yet.
+    /// Starts a check at the current log start offset.
     pub fn new(rules: RetentionRules, held: Held) -> Self {
         Self {
             rules,
@@ -64,7 +64,7 @@ impl Judge {
         }
     }
 
-    /// Takes the next piece. `false` once it is clear that nothing more goes.
+    /// Adds the next piece. Returns `false` once no further segment can expire.
     pub fn push(&mut self, piece: &Piece) -> bool {
         if let Some(segment) = self.segment
             && self.closes(&segment, piece)
@@ -83,12 +83,12 @@ impl Judge {
         segment.end = piece.last.saturating_add(1);
         segment.bytes = segment.bytes.saturating_add(piece.bytes);
         segment.max_timestamp = segment.max_timestamp.max(piece.max_timestamp);
-        // A segment only gets larger, later and younger.
+        // More pieces only make a segment larger and newer, so if it is retained now, it stays so.
         let segment = *segment;
         self.goes(&segment)
     }
 
-    /// The log has ended, and with it the last segment. Where the log should begin.
+    /// Closes the last segment at the end of the log. Returns the new log start offset.
     pub fn finish(mut self) -> i64 {
         if self.segment.is_some() {
             self.drop_segment();
@@ -96,7 +96,7 @@ impl Judge {
         self.start
     }
 
-    /// Where the log should begin, as far as it was looked at.
+    /// The new log start offset, given the segments closed so far.
     pub fn start(&self) -> i64 {
         self.start
     }
@@ -128,11 +128,12 @@ impl Judge {
     }
 }
 
-/// Whether nothing goes, as far as `parts` of many pieces tell, from the log's start on: the first
-/// segment stays. Its first piece is of `first_time`; of the bytes held there may be fewer.
+/// Returns `true` if `parts` (runs of pieces, from the log start offset on) prove that the first
+/// segment is retained, and thus the whole log. `first_time` is the timestamp of the first piece.
+/// `held.bytes` may overestimate the log's size.
 ///
-/// As long as parts fit into the first segment as a whole, so do all their pieces: it ends no
-/// earlier, is no smaller and no older than they are.
+/// While whole parts fit into the first segment, so do all their pieces. The segment then ends no
+/// earlier than those parts, and is no smaller and no older.
 pub fn keeps_all(rules: RetentionRules, held: Held, first_time: i64, parts: &[Piece]) -> bool {
     let judge = Judge::new(rules, held);
     let mut known = Segment {
@@ -141,7 +142,7 @@ pub fn keeps_all(rules: RetentionRules, held: Held, first_time: i64, parts: &[Pi
         first_timestamp: first_time,
         max_timestamp: first_time,
     };
-    // With what there may be of the first part before the log's start.
+    // Upper bound on the segment's size: includes the first part's bytes before the log start.
     let mut most = known;
     for part in parts {
         if !judge.goes(&known) {
@@ -160,19 +161,19 @@ pub fn keeps_all(rules: RetentionRules, held: Held, first_time: i64, parts: &[Pi
     !judge.goes(&known)
 }
 
-/// When the first piece of a log is of: known for one start of the log, until that moves.
+/// Caches `(log start offset, timestamp of the first piece)`. Valid until that offset moves.
 #[derive(Debug, Default)]
 pub(super) struct Oldest(Mutex<Option<(i64, i64)>>);
 
 impl Oldest {
-    /// It may be another one now.
+    /// Clears the cache, because compaction may have changed the first piece.
     pub(super) fn forget(&self) {
         *self.0.lock() = None;
     }
 }
 
 impl Partition {
-    /// Whether nothing goes, as far as that can be told without a look at more than one piece.
+    /// Fast path: returns `true` if it can prove, reading at most one piece, that nothing expired.
     async fn keeps_all(&self, rules: RetentionRules, held: Held) -> Result<bool, TrimError> {
         let store = &self.deps.store;
         let Some(parts) = store.parts(self.id, held.start) else {
@@ -198,11 +199,11 @@ impl Partition {
         Ok(keeps_all(rules, held, first_time, &parts))
     }
 
-    /// Deletes what the rules say is too old or too much, never what is not committed or belongs
-    /// to an open transaction. The new start, if it moved.
+    /// Deletes expired segments, but nothing at or after the high watermark or last stable offset.
+    /// Returns the new log start offset if it moved.
     ///
     /// # Errors
-    /// See [`TrimError`]; the next look tries again.
+    /// See [`TrimError`]. The next retention check retries.
     pub async fn apply_retention(
         &self,
         rules: RetentionRules,
@@ -240,8 +241,8 @@ impl Partition {
         self.delete_records(start).await.map(Some)
     }
 
-    /// Bytes of the log's first part, where its start cuts what the store counts as a whole; 0
-    /// elsewhere.
+    /// Bytes that the store's size omits because the log start offset falls inside a part: the
+    /// remainder of that part. Otherwise 0.
     ///
     /// # Errors
     /// See [`TrimError`].
@@ -252,7 +253,7 @@ impl Partition {
         self.bytes_before(self.visible().log_start, size.from).await
     }
 
-    /// Bytes of the batches from `start` on that begin before `upto`.
+    /// Total size of the pieces from `start` on that begin before `upto`.
     pub(super) async fn bytes_before(&self, start: i64, upto: i64) -> Result<u64, TrimError> {
         let (mut next, mut bytes) = (start, 0_u64);
         while next < upto {

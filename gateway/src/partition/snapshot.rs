@@ -1,7 +1,8 @@
-//! Snapshots of producer state: when they are taken, and the port by which they are kept.
+//! Producer state snapshots: when they are taken, and the trait that stores them.
 //!
-//! A snapshot describes durable state only. It makes opening short and is never needed for being
-//! right: without one the whole log is replayed.
+//! A snapshot describes durable state only. It shortens recovery, which otherwise replays the whole
+//! log. Deletion and compaction write one first, to preserve the producer state of the batches they
+//! remove.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -15,22 +16,21 @@ use tokio::sync::Semaphore;
 
 use super::{Partition, State, Visible};
 
-/// Bytes of a partition that became durable between two snapshots, at most.
+/// A snapshot is due once a partition has this many durable bytes since its last one.
 const SNAPSHOT_BYTES: u64 = 64 << 20;
-/// Bytes of all partitions that are in no snapshot, beyond which one is taken of each that has
-/// [`WORTH_BYTES`] of them: whoever starts after a kill replays them all. At 1 GB a second that is
-/// two seconds.
+/// Broker-wide limit on the bytes that no snapshot covers. Above it, every partition with
+/// [`WORTH_BYTES`] of them is due for a snapshot. Recovery after a crash replays all these bytes,
+/// which takes two seconds at 1 GB/s.
 const ALL_BYTES: u64 = 2 << 30;
-/// Bytes that are worth a snapshot, which costs some six syncs.
+/// The fewest bytes that justify a snapshot, which costs about six fsyncs.
 const WORTH_BYTES: u64 = 2 << 20;
-/// Snapshots that are written at a time in the background.
+/// Maximum number of concurrent background snapshot writes.
 const WRITING_MAX: usize = 4;
 
-/// What the partitions of a broker share, so that snapshots are taken when they are due and not all
-/// at once.
+/// Broker-wide snapshot scheduling: counts uncovered bytes and limits concurrent writes.
 #[derive(Debug)]
 pub struct SnapshotPace {
-    /// Durable bytes that are in no snapshot.
+    /// Durable bytes of all partitions that no snapshot covers.
     unsaved: AtomicU64,
     writing: Semaphore,
 }
@@ -44,7 +44,7 @@ impl Default for SnapshotPace {
     }
 }
 
-/// Durable bytes of one partition that are in no snapshot; those of all know of them.
+/// One partition's durable bytes that no snapshot covers. Also updates the broker-wide total.
 #[derive(Debug)]
 pub(super) struct Unsaved {
     own: u64,
@@ -61,14 +61,14 @@ impl Unsaved {
         self.pace.unsaved.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// A snapshot has them; whether there were some.
+    /// Resets the count for a new snapshot. Returns whether it was above zero.
     pub(super) fn clear(&mut self) -> bool {
         let own = std::mem::take(&mut self.own);
         self.pace.unsaved.fetch_sub(own, Ordering::Relaxed);
         own > 0
     }
 
-    /// Whether they are enough for a snapshot.
+    /// Whether enough bytes have accumulated for a snapshot.
     fn are_due(&self) -> bool {
         let crowded = || self.pace.unsaved.load(Ordering::Relaxed) >= ALL_BYTES;
         self.own >= SNAPSHOT_BYTES || (self.own >= WORTH_BYTES && crowded())
@@ -84,33 +84,33 @@ impl Drop for Unsaved {
 /// Durable state of a partition at one moment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionSnapshot {
-    /// The log.
+    /// The partition's log.
     pub log: LogId,
     /// Leader epoch.
     pub epoch: LeaderEpoch,
-    /// Bounds.
+    /// Log start offset, high watermark and last stable offset.
     pub visible: Visible,
-    /// Producers and transactions.
+    /// Producer and transaction state.
     pub image: Image,
 }
 
-/// Where snapshots are kept.
+/// Storage for snapshots.
 pub trait SnapshotFiles: Send + Sync + Debug + 'static {
-    /// The snapshot of a log; `None` when there is none, or it is damaged (and was reported).
+    /// Reads a log's snapshot. Returns `None` if it is missing, or corrupt (which is reported).
     fn read(&self, log: LogId) -> BoxFuture<'_, Option<Restored>>;
-    /// Replaces the snapshot, durably. An error leaves the old one, or the new one.
+    /// Durably replaces the snapshot. After an error, either the old or the new one is stored.
     fn write(&self, snapshot: PartitionSnapshot) -> BoxFuture<'_, Result<(), String>>;
 }
 
 impl State {
-    /// Whether enough became durable since the last snapshot; if so, starts counting anew.
+    /// Returns whether a snapshot is due, and if so resets the byte count.
     pub(super) fn snapshot_due(&mut self) -> bool {
         self.unsaved.are_due() && self.unsaved.clear()
     }
 }
 
 impl Partition {
-    /// The durable state now.
+    /// Captures the current durable state.
     pub fn snapshot(&self) -> PartitionSnapshot {
         let state = self.state.lock();
         PartitionSnapshot {
@@ -134,18 +134,18 @@ impl Partition {
         drop(self.deps.env.runtime.spawn("snapshot", task));
     }
 
-    /// Writes a snapshot; done when it is durable.
+    /// Writes a snapshot and waits until it is durable.
     pub async fn write_snapshot(&self) -> Result<(), String> {
         let _one_at_a_time = self.snapshotting.lock().await;
         self.deps.snapshots.write(self.snapshot()).await
     }
 
-    /// Durable bytes that are in no snapshot.
+    /// Durable bytes that no snapshot covers.
     pub fn unsaved(&self) -> u64 {
         self.state.lock().unsaved.own
     }
 
-    /// At the end of leadership: a snapshot, if anything became durable since the last one.
+    /// Writes a final snapshot when leadership ends, if anything became durable since the last one.
     pub async fn relinquish(&self) {
         let changed = self.state.lock().unsaved.clear();
         if !changed {
@@ -172,7 +172,7 @@ mod tests {
         large.add(1);
         assert!(large.are_due());
         assert!(large.clear() && !large.clear());
-        // Many others have little, and all together much.
+        // Many small partitions together exceed the broker-wide limit.
         let others = std::iter::repeat_with(|| {
             let mut other = new();
             other.add(2 << 20);
@@ -182,7 +182,7 @@ mod tests {
         assert!(small.are_due() && !large.are_due());
         large.add((2 << 20) - 1);
         assert!(!large.are_due(), "it is not worth it");
-        // Partitions that are gone leave nothing.
+        // Dropped partitions no longer count toward the total.
         drop(others);
         assert!(!small.are_due());
     }

@@ -1,25 +1,26 @@
-//! The log's start: it moves forward, durably, and never past the newest durable snapshot.
+//! Advances the log start offset, for DeleteRecords and retention. The change is durable, and the
+//! offset never passes the newest durable producer snapshot.
 
 use store_adapter::store::{Op, StoreError};
 
 use super::{AppendError, Partition, Status, Visible};
 
-/// The offset that stands for the high watermark.
+/// The DeleteRecords offset that means "up to the high watermark".
 const HIGH_WATERMARK: i64 = -1;
 
 /// Why records were not deleted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TrimError {
-    /// The offset lies behind the high watermark, or is none.
+    /// The offset is above the high watermark, or negative and not -1.
     #[error("offset out of range")]
     OffsetOutOfRange,
     /// Another broker, or another instance of this one, leads the partition.
     #[error("this broker is not the partition's leader")]
     NotLeader,
-    /// It did not happen, or may have; asking again finds out.
+    /// The change may or may not have been applied. The caller can retry.
     #[error("the change may not have been persisted: {0}")]
     Unavailable(String),
-    /// The partition's storage does not serve.
+    /// The partition's storage is full, offline or otherwise failing.
     #[error("storage error: {0}")]
     Storage(String),
 }
@@ -46,11 +47,11 @@ impl From<StoreError> for TrimError {
 }
 
 impl Partition {
-    /// Deletes the records below `offset`; -1 is the high watermark. The log's start afterwards,
-    /// which is durable; it stays where it is when it lies behind `offset` already.
+    /// Deletes the records below `offset`, where -1 means the high watermark. Returns the durable
+    /// log start offset, which is unchanged if it was already at or past `offset`.
     ///
     /// # Errors
-    /// See [`TrimError`]; after [`TrimError::Unavailable`] the records may be gone or not.
+    /// See [`TrimError`]. After [`TrimError::Unavailable`] the records may have been deleted.
     pub async fn delete_records(&self, offset: i64) -> Result<i64, TrimError> {
         if let Status::Closed(reason) = &self.state.lock().status {
             return Err(closed(reason));
@@ -71,8 +72,7 @@ impl Partition {
         if let Some(space) = &self.deps.space {
             space.make_way().await;
         }
-        // What is replayed at the next start begins behind it: without a snapshot, what the
-        // deleted batches say of their producers would be lost.
+        // Recovery can't replay deleted batches, so their producer state must be in a snapshot.
         self.write_snapshot()
             .await
             .map_err(TrimError::Unavailable)?;
@@ -82,13 +82,13 @@ impl Partition {
             start,
         };
         let trimmed = self.deps.store.submit(vec![trim]).await;
-        // Also after an error: the store knows what became of it.
+        // A failed trim may still have been applied, so read the store's offset in either case.
         self.follow_log_start();
         trimmed?;
         Ok(self.visible().log_start)
     }
 
-    /// Shows readers the log's start as the store has it.
+    /// Publishes the store's log start offset to readers and trims the producer state to it.
     pub(super) fn follow_log_start(&self) {
         let Some(bounds) = self.deps.store.bounds(self.id) else {
             return;

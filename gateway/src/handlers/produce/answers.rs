@@ -1,4 +1,4 @@
-//! What one partition is answered with.
+//! Builds the per-partition entries of a Produce response.
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::produce_response::{
@@ -28,8 +28,8 @@ pub(super) fn refused(refusal: Refusal) -> PartitionProduceResponse {
         Refusal::Code(code @ error_code::SEQUENCE_REUSED) => {
             let why = "The sequence number belongs to an aborted batch. Abort and retry the \
                        transaction.";
-            // With -1 Java retries, and with a start past their last offset Java and franz-go
-            // reset their sequence numbers without an abort.
+            // Report log start offset 0. With -1 the Java client retries. With an offset past their
+            // last one, Java and franz-go reset their sequence numbers without aborting.
             failed(code, Some(0)).with_error_message(Some(StrBytes::from_static_str(why)))
         }
         Refusal::Code(code) => failed(code, None),

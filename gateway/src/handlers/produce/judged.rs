@@ -1,4 +1,4 @@
-//! Batches that are decompressed or recompressed are validated before their request is ordered.
+//! Validates batches that need decompression or recompression, before any of the request is queued.
 
 use std::collections::BTreeMap;
 
@@ -6,14 +6,14 @@ use super::{Place, Unordered};
 use crate::partition::UNPACKED_ON_WORKER_MAX;
 use crate::partition::validate::{self, Valid, ValidateError};
 
-/// What becomes of a batch.
+/// The result of validating a batch.
 pub(super) type Verdict = Result<Valid, ValidateError>;
 
-/// By the place of each.
+/// Validation results by position in the request.
 pub(super) type Judged = BTreeMap<Place, Verdict>;
 
 impl Unordered {
-    /// Judges them. What the client sends behind the request is not read meanwhile.
+    /// Fills `self.judged`. The connection reads no further request until this completes.
     pub(super) async fn judge(&mut self) {
         if self.whole.is_some() {
             return;

@@ -1,4 +1,4 @@
-//! Who leads a partition that a producer takes this broker to lead (KIP-951).
+//! Leader hints for a producer that sent its request to the wrong broker (KIP-951).
 
 use kafka_protocol::messages::produce_response::{
     LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
@@ -6,17 +6,17 @@ use kafka_protocol::messages::produce_response::{
 use kafka_protocol::messages::{BrokerId, ProduceResponse};
 use kafka_protocol::protocol::StrBytes;
 
-/// Leader and epoch of a partition.
+/// A partition's leader ID and leader epoch.
 pub(super) type Leader = (BrokerId, i32);
 
-/// Names the leader of a partition. Versions below 10 have no room for it.
+/// Sets a partition's `current_leader`, which is encoded from v10 on.
 pub(super) fn name(partition: &mut PartitionProduceResponse, (id, epoch): Leader) {
     partition.current_leader = LeaderIdAndEpoch::default()
         .with_leader_id(id)
         .with_leader_epoch(epoch);
 }
 
-/// Says, once for all partitions, where leaders are that were named.
+/// Sets `node_endpoints` to the address of each distinct leader in the response.
 pub(super) fn locate(
     response: &mut ProduceResponse,
     at: impl Fn(BrokerId) -> Option<(StrBytes, i32)>,

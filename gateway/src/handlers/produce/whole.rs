@@ -1,4 +1,4 @@
-//! What the batches of a Produce mean for all of it.
+//! Checks that apply to a Produce request as a whole.
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::ProduceRequest;
@@ -8,17 +8,17 @@ use crate::handlers::shared_text;
 use crate::partition::validate;
 use crate::protocol::turns::{Key, Keys};
 
-/// Whose batches a request has.
+/// The kinds of batches in a request.
 #[derive(Default)]
 pub(super) struct BatchesOf {
-    /// The producer of those that are of a transaction.
+    /// The producer of the transactional batches, if there are any.
     pub(super) producer: Option<ProducerId>,
-    /// Some are of no transaction.
+    /// Whether any batch is non-transactional.
     pub(super) others: bool,
 }
 
 impl BatchesOf {
-    /// What must not be overtaken while they wait for their coordinator.
+    /// The ordering keys that later requests wait on while the transaction is being verified.
     pub(super) fn keys(&self, request: &ProduceRequest) -> Keys {
         let Some(producer) = self.producer else {
             return Keys::new();
@@ -31,8 +31,7 @@ impl BatchesOf {
     }
 }
 
-/// Refusals that concern every partition of the request; otherwise whose batches
-/// it has.
+/// Classifies the request's batches, or returns an error that applies to every partition.
 pub(super) fn judge(request: &ProduceRequest) -> Result<BatchesOf, ResponseError> {
     let mut transactional = None;
     let mut others = false;

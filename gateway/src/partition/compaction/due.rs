@@ -1,4 +1,4 @@
-//! Whether it is time for a pass: asks the store for as little as the planner needs.
+//! Decides whether a compaction pass is due, querying the store as little as possible.
 
 use coordinator::machine::producer::ProducerStates;
 use store_adapter::store::Piece;
@@ -8,8 +8,8 @@ use crate::partition::retention::MOST_BYTES;
 use crate::partition::{Partition, Status, TrimError, Visible};
 
 impl Partition {
-    /// A pass over what is clean, once all tombstones in it may go: no new record has to come for
-    /// that.
+    /// Plans a pass over the clean section once all its delete horizons have passed, so that
+    /// tombstones expire even if no new records arrive.
     pub(super) fn plan_expiry(&self) -> Option<Plan> {
         let (log_start, now_ms) = (self.visible().log_start, self.deps.env.clock.wall_ms());
         let open = self.state.lock().status == Status::Open;
@@ -21,7 +21,7 @@ impl Partition {
         })
     }
 
-    /// A pass for what is new, if that is enough or old enough.
+    /// Plans a pass over the dirty section, if it is large enough or old enough.
     pub(super) async fn plan_compaction(
         &self,
         pass: &CompactionPass,
@@ -82,8 +82,8 @@ impl Partition {
         Ok(planner.finish(clean_bytes))
     }
 
-    /// Whether it may be time, as far as that can be told without a look at the pieces:
-    /// there is no more to be compacted than what is counted, and no less that is clean.
+    /// Pre-check without I/O. It overestimates the dirty bytes and underestimates the clean bytes,
+    /// so `false` means that no pass is due.
     fn may_be_due(&self, mut planner: Planner, look: Look, log_start: i64) -> bool {
         let Some(parts) = self.deps.store.parts(self.id, log_start) else {
             return true;
@@ -96,10 +96,10 @@ impl Partition {
         planner.finish(clean).is_some()
     }
 
-    /// A planner that knows since when records wait.
+    /// Creates a planner with the timestamps of the first dirty piece and the first active one.
     async fn planner(&self, rules: CompactionRules, look: Look) -> Result<Planner, TrimError> {
         let mut planner = Planner::new(rules, look);
-        // Nothing is older than it can be.
+        // Skip the lookup if `max.compaction.lag.ms` is too large for any record to exceed.
         if rules.max_lag_ms < look.now_ms
             && let Some(time) = self.first_time(look.clean_upto, |of| &mut of.first).await?
         {
@@ -114,8 +114,9 @@ impl Partition {
         Ok(planner)
     }
 
-    /// When the first piece from an offset on was of when it was first seen, as `kept` has it: one
-    /// that still grows would never get old.
+    /// The timestamp of the first piece at or after `from`, cached in the field that `kept`
+    /// selects. The first value seen is kept, because a piece that is still growing would otherwise
+    /// never age.
     async fn first_time(
         &self,
         from: i64,

@@ -1,10 +1,10 @@
-//! Compaction: of every key the newest record stays.
+//! Log compaction: keeps the newest record of each key.
 //!
-//! A pass reads the log (`reading.rs`, `scan.rs`), decides what survives (`survivors.rs`),
-//! and has the store leave out the rest. It changes nothing at or behind the last stable offset,
-//! nor the last batch of the log, by which the newest snapshot proves that it belongs to the log
-//! (`INV-P4`). That snapshot is written before anything goes: what the log told of producers and
-//! transactions is in it (`INV-P5`).
+//! A pass is planned (`due.rs`, `plan.rs`), scans the log (`reading.rs`, `scan.rs`), builds a
+//! compaction filter (`survivors.rs`), and has the store rewrite the log through that filter. It
+//! changes nothing at or after the last stable offset. It also keeps the log's last batch, against
+//! which the newest snapshot is validated (`INV-P4`). That snapshot is written before any record is
+//! removed, to preserve producer and transaction state (`INV-P5`).
 
 mod due;
 mod plan;
@@ -33,60 +33,60 @@ use self::reading::{Reading, read_together};
 use super::{Partition, RetentionRules, TrimError};
 pub use crate::metrics::Compacted;
 
-/// Most partitions that are handed to the store at once.
+/// Maximum number of partitions submitted to the store together.
 const TOGETHER_MAX: usize = 1024;
-/// How long a log is left alone with which a pass came no further, ms: twice as long each time.
+/// Backoff in ms after a pass that made no progress. It doubles each time.
 const STUCK_MS: RangeInclusive<i64> = 1_000..=600_000;
 
-/// What compaction remembers of a partition. Without it the whole log is looked at.
+/// A partition's in-memory compaction progress. By default the whole log counts as dirty.
 #[derive(Debug, Default)]
 pub(super) struct Cleaned {
-    /// Below it every key has but one record.
+    /// First dirty offset: below it, each key has only one record.
     upto: i64,
-    /// Whether there is something of a transaction below it.
+    /// Whether the clean section holds transactional batches or markers.
     transactional: bool,
-    /// Behind the last batch of which it is known that it can't be taken apart or replaced.
+    /// End offset of the last batch known to be unreadable or in a corrupt file.
     opaque_upto: Option<i64>,
-    /// The latest delete horizon that something below it waits for; 0 is none.
+    /// The latest pending delete horizon in the clean section, or 0 if there is none.
     awaited_ms: i64,
-    /// Left alone until then, ms since the Unix epoch.
+    /// No pass runs before this time, in ms since the Unix epoch.
     not_before_ms: i64,
-    /// For how long that was, ms; 0 if the last pass came further.
+    /// Current backoff in ms, or 0 if the last pass made progress.
     stuck_ms: i64,
-    /// The time of the first piece from an offset on, by `max.compaction.lag.ms`.
+    /// Cached `(offset, timestamp)` of the first dirty piece, for `max.compaction.lag.ms`.
     first: Option<(i64, i64)>,
-    /// The same of the first piece that is not settled, by `segment.ms`.
+    /// The same for the first dirty piece in the active file, for `segment.ms`.
     first_open: Option<(i64, i64)>,
 }
 
 impl Cleaned {
-    /// A pass came no further: the next one would read as much, perhaps for as little.
+    /// Backs off after a pass without progress, since a retry would likely repeat the wasted reads.
     fn stick(&mut self, now_ms: i64) {
         self.stuck_ms = (self.stuck_ms * 2).clamp(*STUCK_MS.start(), *STUCK_MS.end());
         self.not_before_ms = now_ms.saturating_add(self.stuck_ms);
     }
 }
 
-/// How a pass is to go.
+/// Settings for one compaction pass.
 #[derive(Debug, Clone, Copy)]
 pub struct CompactionPass {
-    /// Rules of the topic.
+    /// The topic's compaction configs.
     pub rules: CompactionRules,
-    /// When its segments would close.
+    /// The topic's retention configs, for `segment.bytes` and `segment.ms`.
     pub retention: RetentionRules,
-    /// `log.cleaner.dedupe.buffer.size`: bytes of memory for the keys of all partitions that are
-    /// compacted together.
+    /// `log.cleaner.dedupe.buffer.size`: memory for the keys of all partitions that are compacted
+    /// together, in bytes.
     pub budget: usize,
-    /// Whether the file that is being written may be closed.
+    /// Whether the pass may seal the store's active file.
     pub may_seal: bool,
     /// `log.cleaner.io.max.bytes.per.second`; `None` is no limit.
     pub bytes_per_second: Option<NonZeroU64>,
 }
 
-/// How a log is to be compacted as its topic is now; `None`: not at all.
+/// Returns a log's compaction settings from its topic's current configs, or `None` to skip it.
 pub type PassOf = Arc<dyn Fn(LogId) -> Option<CompactionPass> + Send + Sync>;
 
-/// A sieve that stands while the configs of its topic allow what it was made by.
+/// Wraps a compaction filter and cancels the rewrite if the topic's configs change to retain more.
 struct WhileAllowed {
     sieve: Arc<dyn Sieve>,
     log: LogId,
@@ -114,26 +114,26 @@ impl Sieve for WhileAllowed {
     }
 }
 
-/// A partition of which it is known what survives.
+/// A scanned partition that is ready to be rewritten.
 #[derive(Debug)]
 struct Judged {
     scan: Scan,
     rewrite: Rewrite,
     /// See [`Survivors::awaited_ms`].
     awaited_ms: Arc<AtomicI64>,
-    /// Bytes of memory for what is known of it.
+    /// Memory used by its filter, in bytes.
     bytes: usize,
 }
 
-/// What became of a partition: nothing, if it was not time.
+/// The result for one partition: `Ok(None)` if it was skipped.
 type Outcome = Result<Option<Compacted>, TrimError>;
 
-/// Compacts those of `partitions` for which it is time, as `pass_of` says of each; tells of each
-/// what was done, if anything. Their logs lie in the same files: what comes due together is handed
-/// to the store together, and the memory for keys is one for all.
+/// Compacts the `partitions` that are due and reports each outcome to `tell`. Their logs share
+/// files, so they are submitted to the store together. They also share one memory budget for keys.
 ///
-/// That takes long. So each is asked for when it is looked at, and again before each part of it
-/// is replaced: what a change of configs keeps that was answered meanwhile must stay.
+/// A pass can take long, so `pass_of` is called when a partition is planned and again before each
+/// part of its log is replaced. A config change acknowledged in between must protect the records
+/// that it retains.
 pub async fn compact_together(
     partitions: impl IntoIterator<Item = Arc<Partition>>,
     pass_of: PassOf,
@@ -156,7 +156,7 @@ pub async fn compact_together(
 
 type Tell<'a> = dyn FnMut(&Partition, Outcome) + Send + 'a;
 
-/// The next partitions that are due, in at most an eighth of the memory.
+/// Plans the next partitions that are due, until they use an eighth of the memory budget.
 async fn plan_some(
     partitions: &mut impl Iterator<Item = Arc<Partition>>,
     pass_of: &PassOf,
@@ -182,7 +182,7 @@ async fn plan_some(
     due
 }
 
-/// Finishes reading the first of `waiting`, until they take half of the memory.
+/// Finishes scanning partitions from the front of `waiting`, until half the memory budget is used.
 async fn judge_some(
     waiting: &mut VecDeque<(Arc<Partition>, Reading)>,
     pass_of: &PassOf,
@@ -232,10 +232,10 @@ async fn rewrite_all(mut due: Vec<(Arc<Partition>, Judged)>, tell: &mut Tell<'_>
 }
 
 impl Partition {
-    /// Compacts the partition alone, if it is time. What was done, if anything.
+    /// Compacts only this partition. Returns `None` if no pass is due.
     ///
     /// # Errors
-    /// See [`TrimError`]; the next pass tries again.
+    /// See [`TrimError`]. The next pass retries.
     pub async fn compact(&self, pass: CompactionPass) -> Result<Option<Compacted>, TrimError> {
         let Some(reading) = self.plan_reading(pass).await? else {
             return Ok(None);
@@ -244,7 +244,7 @@ impl Partition {
         self.rewrite_records(judged).await.map(Some)
     }
 
-    /// What is to be read, if it is time for a pass.
+    /// Prepares the scan, if a pass is due.
     async fn plan_reading(&self, pass: CompactionPass) -> Result<Option<Reading>, TrimError> {
         if self.deps.env.clock.wall_ms() < self.cleaned.lock().not_before_ms {
             return Ok(None);
@@ -252,7 +252,7 @@ impl Partition {
         let plan = self.plan_compaction(&pass).await?;
         let Some(plan) = plan.or_else(|| self.plan_expiry()) else {
             if pass.may_seal {
-                // What it was stuck with is not to be done any more.
+                // No work is left, so the partition no longer counts as stuck.
                 self.cleaned.lock().stuck_ms = 0;
             }
             return Ok(None);
@@ -260,7 +260,7 @@ impl Partition {
         Ok(Some(Reading::begin(self, pass, plan)))
     }
 
-    /// Finds out what of the log survives, and makes durable what it will tell no more.
+    /// Finishes the scan, builds the compaction filter, and writes a producer snapshot.
     async fn judge_records(&self, reading: Reading) -> Result<Judged, TrimError> {
         let (pass, plan) = (reading.pass, reading.plan);
         let looked = reading.finish(self).await;
@@ -269,7 +269,7 @@ impl Partition {
         }
         let (survivors, scan, bytes) = looked?;
         self.forget_aborted(&survivors.needless_markers);
-        // From here on the log alone does not tell everything any more.
+        // `INV-P5`: after the rewrite, producer state can't be rebuilt from the log alone.
         self.write_snapshot()
             .await
             .map_err(TrimError::Unavailable)?;
@@ -300,7 +300,7 @@ impl Partition {
         Ok(Compacted { rewritten, sealed })
     }
 
-    /// Forgets aborted transactions of which nothing is left.
+    /// Removes aborted transactions with no remaining batches from the producer state.
     fn forget_aborted(&self, needless_markers: &BTreeSet<i64>) {
         let mut state = self.state.lock();
         if state.producers.forget_aborted(needless_markers) > 0 {
@@ -323,7 +323,7 @@ impl Partition {
         if scan.opaque > 0 {
             cleaned.opaque_upto = cleaned.opaque_upto.max(Some(scan.end()));
         }
-        // Of what it did not come to, what was known holds.
+        // Keep the previous delete horizon if the rewrite did not cover the whole clean section.
         let unseen = if rewritten.upto < cleaned.upto {
             cleaned.awaited_ms
         } else {
@@ -333,13 +333,13 @@ impl Partition {
         if rewritten.upto > cleaned.upto.max(log_start) || rewritten.upto >= judged.rewrite.upto {
             cleaned.stuck_ms = 0;
         } else if stands {
-            // A file of the log can't be written anew: why, the store has said.
+            // The store could not rewrite one of the log's files, and has logged the reason.
             cleaned.stick(self.deps.env.clock.wall_ms());
         }
         cleaned.upto = cleaned.upto.max(rewritten.upto);
     }
 
-    /// Whether the last pass came no further, or a part of the log has to stay as it is.
+    /// Whether the last pass made no progress, or part of the log is unreadable or corrupt.
     pub fn is_uncleanable(&self) -> bool {
         let log_start = self.visible().log_start;
         let cleaned = self.cleaned.lock();

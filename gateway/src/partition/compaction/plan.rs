@@ -1,47 +1,48 @@
-//! When a log is compacted, and how far: decided over the pieces that the store keeps account of.
+//! Pure planning of whether to compact a log and up to which offset, from the store's index entries
+//! ([`Piece`]).
 
 use store_adapter::store::Piece;
 
 pub use crate::config::{CompactionRules, WHOLE};
 
-/// A log at the moment of the decision.
+/// A log's state at the time of planning.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Look {
-    /// Behind what the last compaction came to.
+    /// First dirty offset: where the last compaction ended.
     pub clean_upto: i64,
-    /// Behind the last batch in a closed file.
+    /// End offset of the last batch in a sealed file.
     pub settled: i64,
-    /// Nothing at or behind it may change.
+    /// Nothing at or after this offset may change.
     pub upto: i64,
-    /// The time, ms since the Unix epoch.
+    /// Current time, in ms since the Unix epoch.
     pub now_ms: i64,
-    /// Whether the file that is being written may be closed for this.
+    /// Whether the pass may seal the store's active file.
     pub may_seal: bool,
-    /// `segment.bytes`: so much of the log in the file that is being written closes it.
+    /// `segment.bytes`: the active file is sealed once it holds more than this of the log.
     pub segment_bytes: i64,
-    /// `segment.ms`: the same for the age of the first record there.
+    /// `segment.ms`: the active file is sealed once the log's first record in it is older.
     pub segment_ms: i64,
 }
 
-/// What is to be done.
+/// A compaction pass that is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Plan {
-    /// Nothing at or behind it is compacted.
+    /// Exclusive end offset of the pass.
     pub upto: i64,
-    /// Whether the file that is being written is closed first.
+    /// Whether the active file is sealed first.
     pub seal: bool,
 }
 
-/// Decides, piece by piece.
+/// Builds a [`Plan`] from a log's pieces, in offset order.
 #[derive(Debug, Clone)]
 pub struct Planner {
     rules: CompactionRules,
     look: Look,
-    /// Behind the last piece that may be compacted.
+    /// End offset of the last cleanable piece.
     end: i64,
-    /// Whether nothing behind it may be.
+    /// Whether the first uncleanable piece has been reached.
     ended: bool,
-    /// Bytes of what may be compacted, in closed files and in the one that is being written.
+    /// Cleanable bytes in sealed files; `open_bytes` counts those in the active file.
     closed_bytes: u64,
     open_bytes: u64,
     first_time: Option<i64>,
@@ -49,7 +50,7 @@ pub struct Planner {
 }
 
 impl Planner {
-    /// Nothing decided yet.
+    /// Starts planning at the first dirty offset.
     pub fn new(rules: CompactionRules, look: Look) -> Self {
         Self {
             rules,
@@ -63,7 +64,7 @@ impl Planner {
         }
     }
 
-    /// Takes the next piece, from [`Look::clean_upto`] on.
+    /// Adds the next piece, starting from [`Look::clean_upto`].
     pub fn push(&mut self, piece: &Piece) {
         if self.ended || piece.last < self.look.clean_upto {
             return;
@@ -84,8 +85,8 @@ impl Planner {
         }
     }
 
-    /// Takes the next part of many pieces: of what may be compacted there is no more than it
-    /// counts.
+    /// Adds the next part (a run of pieces). Counting it whole gives an upper bound on the
+    /// cleanable bytes.
     pub fn push_part(&mut self, part: &Piece) {
         if self.ended || part.last < self.look.clean_upto || part.base >= self.look.upto {
             return;
@@ -96,28 +97,28 @@ impl Planner {
             self.open_bytes = self.open_bytes.saturating_add(part.bytes);
             self.open_time.get_or_insert(part.max_timestamp);
         }
-        // The first young piece is in it, unless that is clean already.
+        // Stop at a part with a piece within `min.compaction.lag.ms`, unless that may be clean.
         let young = self.look.now_ms.saturating_sub(part.max_timestamp) < self.rules.min_lag_ms;
         self.ended = self.rules.min_lag_ms > 0 && young && part.base >= self.look.clean_upto;
     }
 
-    /// Tells the time of the first piece.
+    /// Sets the timestamp of the first dirty piece.
     pub fn begins(&mut self, first_time: i64) {
         self.first_time = Some(first_time);
     }
 
-    /// Tells the time of the first piece in the file that is being written.
+    /// Sets the timestamp of the first piece in the active file.
     pub fn opens(&mut self, open_time: i64) {
         self.open_time = Some(open_time);
     }
 
-    /// Whether there is nothing to be done, whatever comes.
+    /// Whether nothing is cleanable, regardless of further pieces.
     pub fn is_idle(&self) -> bool {
         self.ended && self.closed_bytes == 0 && self.open_bytes == 0
     }
 
-    /// The log has ended: what is to be done, if it is time. `clean_bytes` are those of what the
-    /// last compaction left.
+    /// Returns the plan if `min.cleanable.dirty.ratio` or `max.compaction.lag.ms` is exceeded.
+    /// `clean_bytes` is the size of the clean section.
     pub fn finish(&self, clean_bytes: u64) -> Option<Plan> {
         let (rules, look) = (self.rules, self.look);
         let age = |time: Option<i64>| time.map_or(0, |time| look.now_ms.saturating_sub(time));

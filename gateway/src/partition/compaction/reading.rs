@@ -1,4 +1,5 @@
-//! Reads the logs of a pass: first together, where their batches lie mixed, and then one by one.
+//! Feeds batches to the scans of a compaction pass: first in one shared read of the files where the
+//! logs are interleaved, then log by log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,16 +9,16 @@ use store_adapter::runtime::Pace;
 use super::{Aborted, CompactionPass, Plan, Scan, Survivors, last_written};
 use crate::partition::{Partition, Status, TrimError, caught_up};
 
-/// Bytes read at once.
+/// Bytes per read.
 const READ_BYTES: usize = 1 << 20;
 
-/// A log that is due, as far as it has been read.
+/// The scan in progress of a log that is due for compaction.
 #[derive(Debug)]
 pub(super) struct Reading {
     pub(super) pass: CompactionPass,
     pub(super) plan: Plan,
     pub(super) scan: Scan,
-    /// Without what the scan finds.
+    /// The compaction filter, still without the scan's results.
     survivors: Survivors,
     /// The offset to read next.
     next: i64,
@@ -25,7 +26,7 @@ pub(super) struct Reading {
 
 impl Reading {
     pub(super) fn begin(partition: &Partition, pass: CompactionPass, plan: Plan) -> Self {
-        // Appends wait meanwhile, so these are only copied here, and sorted afterwards.
+        // The partition lock blocks appends, so only copy under it and sort afterwards.
         let (visible, (aborted, producers)) = partition.look(|producers| {
             let aborted = producers.all_aborted().to_vec();
             (aborted, last_written(producers, plan.upto))
@@ -47,7 +48,7 @@ impl Reading {
                 tombstones_stay: cleaned.opaque_upto > Some(visible.log_start),
                 ..Survivors::default()
             },
-            // The clean part is read only for the sake of transactions.
+            // The clean section is read only to find markers whose transactions have no batch left.
             next: if cleaned.transactional {
                 visible.log_start
             } else {
@@ -56,14 +57,15 @@ impl Reading {
         }
     }
 
-    /// The memory that it takes.
+    /// Approximate memory use in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.scan
             .bytes()
             .saturating_add(self.survivors.known_bytes())
     }
 
-    /// Reads the rest. Returns what survives, the scan, and the memory that they take.
+    /// Scans until the plan's end or the memory budget is reached. Returns the compaction filter,
+    /// the scan, and their memory use.
     pub(super) async fn finish(
         mut self,
         partition: &Partition,
@@ -98,8 +100,8 @@ impl Reading {
     }
 }
 
-/// Reads the start of these logs in one pass, in a quarter of the memory. One by one, the files of
-/// fifty logs with small batches would be read fifty times.
+/// Scans the start of these logs in one shared read, within a quarter of the memory budget. Log by
+/// log, files shared by fifty logs with small batches would be read fifty times.
 pub(super) async fn read_together(all: &mut [(Arc<Partition>, Reading)]) {
     let Some((first, reading)) = all.first() else {
         return;

@@ -1,4 +1,4 @@
-//! Batches for the tests of compaction, and how they are shown.
+//! Builds and formats record batches for the compaction tests.
 
 use std::fmt::Write;
 
@@ -19,11 +19,11 @@ pub(super) struct Sample<'a> {
     /// Producer id, epoch and first sequence.
     pub(super) producer: (i64, i16, i32),
     pub(super) transactional: bool,
-    /// `key=value`, `key` for a tombstone, `=value` for no key; divided by blanks.
+    /// Space-separated records: `key=value`, `key` for a tombstone, `=value` for a null key.
     pub(super) records: &'a str,
 }
 
-/// A batch of nobody.
+/// A batch without a producer ID.
 pub(super) fn plain(base: i64, records: &str) -> Bytes {
     sample(Sample {
         base,
@@ -33,7 +33,7 @@ pub(super) fn plain(base: i64, records: &str) -> Bytes {
     })
 }
 
-/// A batch of a transaction of a producer, at epoch 0.
+/// A transactional batch at producer epoch 0.
 pub(super) fn in_txn(base: i64, producer: i64, records: &str) -> Bytes {
     sample(Sample {
         base,
@@ -52,7 +52,7 @@ pub(super) fn sample(sample: Sample<'_>) -> Bytes {
             None => (Some(text), None),
         };
         let mut body = BytesMut::new();
-        // Attributes, one ms a record, offset; all varints here are one byte.
+        // Attributes, timestamp delta (1 ms per record), offset delta. Each varint is one byte.
         body.put_slice(&[0, 2 * delta, 2 * delta]);
         for field in [key, value] {
             match field {
@@ -87,7 +87,7 @@ pub(super) fn sample(sample: Sample<'_>) -> Bytes {
     Batch::assemble(header, &records).bytes().clone()
 }
 
-/// A marker of a producer, at epoch 0.
+/// A transaction marker at producer epoch 0.
 pub(super) fn marker(base: i64, producer: i64, commit: bool) -> Bytes {
     let marker = EndTxnMarker {
         commit,
@@ -98,7 +98,7 @@ pub(super) fn marker(base: i64, producer: i64, commit: bool) -> Bytes {
     batch.stamp(base, LeaderEpoch(3)).to_bytes()
 }
 
-/// As it stands in a store.
+/// Wraps a batch as a store would return it.
 pub(super) fn stored(batch: &Bytes) -> StoredBatch {
     let header = BatchHeader::read(batch).unwrap();
     StoredBatch {
@@ -109,7 +109,8 @@ pub(super) fn stored(batch: &Bytes) -> StoredBatch {
     }
 }
 
-/// Range, producer, delete horizon, and offset, timestamp, key and value of every record.
+/// Formats a batch's offset range, producer and delete horizon, and each record's offset,
+/// timestamp, key and value.
 pub(super) fn shown(batch: &Bytes) -> String {
     let batch = Batch::parse(batch.clone()).expect("a batch that is right");
     let header = batch.header();

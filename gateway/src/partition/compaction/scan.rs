@@ -1,5 +1,5 @@
-//! What has to be known of a log before its batches are judged, gathered batch by batch in order of
-//! offset.
+//! The first phase of compaction: scans batches in offset order to build the offset map and find
+//! the transaction markers that are no longer needed.
 
 use std::collections::BTreeSet;
 
@@ -11,40 +11,39 @@ use store_adapter::store::StoredBatch;
 
 use super::survivors::{Aborted, NewestOffsets};
 
-/// Memory of a marker that is noted, about.
+/// Approximate memory per recorded marker.
 const MARKER_BYTES: usize = 32;
 
-/// The part of the memory that markers may have: what is noted of them must not keep the scan from
-/// what is new.
+/// Markers may use the budget divided by this, so that they never keep the scan from reaching the
+/// dirty section.
 const MARKERS_PART: usize = 2;
 
-/// Looks at a log from its start, or from where nothing was looked at, on.
+/// A scan of a log, from its log start offset or its first dirty offset.
 #[derive(Debug)]
 pub struct Scan {
-    /// The newest records behind where the last compaction came to.
+    /// The newest offset of each key in the dirty section.
     pub newest: NewestOffsets,
-    /// Markers of whose transactions no batch was seen, without those whose delete horizon is not
-    /// passed. Not all if there are many: one that is not here stays longer, and does no harm.
+    /// Offsets of markers whose transactions have no batch left, except those with a pending delete
+    /// horizon. Incomplete if memory runs out, which only keeps a marker longer.
     pub needless_markers: BTreeSet<i64>,
-    /// Whether a batch of a transaction, or a marker, was seen.
+    /// Whether a transactional batch or a marker was seen.
     pub transactional: bool,
-    /// Batches that could not be taken apart.
+    /// Number of batches that could not be parsed.
     pub opaque: u64,
     aborted: Aborted,
-    /// Where keys are noted from.
+    /// First dirty offset. Batches that end below it add no keys.
     dirty_from: i64,
-    /// Bytes of memory for keys.
+    /// Memory budget in bytes.
     pub(super) budget: usize,
-    /// The time, ms since the Unix epoch.
+    /// Current time, in ms since the Unix epoch.
     now_ms: i64,
-    /// Producers of which a batch was seen since their last marker.
+    /// Producers with a transactional batch since their last marker.
     open: BTreeSet<ProducerId>,
     end: i64,
 }
 
 impl Scan {
-    /// Nothing looked at yet. Keys are noted from `dirty_from` on while they need at most `budget`
-    /// bytes.
+    /// Starts a scan that records keys from `dirty_from` on, until it uses `budget` bytes.
     pub fn new(aborted: Aborted, dirty_from: i64, budget: usize, now_ms: i64) -> Self {
         Self {
             newest: NewestOffsets::default(),
@@ -60,13 +59,13 @@ impl Scan {
         }
     }
 
-    /// Behind the last batch that was looked at.
+    /// End offset of the last scanned batch.
     pub fn end(&self) -> i64 {
         self.end
     }
 
-    /// Looks at the next batch. `false` once there is no memory for further ones: of what comes
-    /// behind nothing may be judged.
+    /// Scans the next batch. Returns `false` once the memory budget is exhausted; later batches
+    /// must then be left uncompacted.
     pub fn take(&mut self, batch: &StoredBatch) -> bool {
         self.end = batch.last_offset.saturating_add(1);
         let Ok(header) = BatchHeader::read(&batch.bytes) else {
@@ -81,7 +80,7 @@ impl Scan {
         self.bytes() < self.budget
     }
 
-    /// Bytes of memory that it takes, about.
+    /// Approximate memory use in bytes.
     pub fn bytes(&self) -> usize {
         self.newest.bytes() + self.marker_bytes()
     }
@@ -93,7 +92,7 @@ impl Scan {
     fn marker(&mut self, header: &BatchHeader, batch: &StoredBatch) {
         self.transactional = true;
         if EndTxnMarker::read(&batch.bytes).is_none() {
-            // Of a kind that ends nothing.
+            // Other control record types do not end a transaction.
             return;
         }
         let is_left = self.open.remove(&header.producer_id);
@@ -185,7 +184,7 @@ mod tests {
         for offset in 0..100 {
             assert!(scan.take(&stored(&marker(offset, 7, true))), "{offset}");
         }
-        // The first ones, in half of the memory.
+        // Only the first markers fit into half the budget.
         assert_eq!(scan.needless_markers, (0..15).collect());
         assert!(scan.take(&stored(&plain(100, "a=1 b=1"))));
         assert!(!scan.take(&stored(&plain(102, "c=1 d=1 e=1 f=1 g=1 h=1"))));
@@ -209,7 +208,7 @@ mod tests {
         let end = marker(5, 8, false);
         let header = BatchHeader::read(&end).unwrap();
         let mut records = end[61..].to_vec();
-        // The type, behind the version.
+        // The control record's key: version, then type.
         assert_eq!(records[5..9], [0, 0, 0, 0]);
         records[8] = 9;
         let other = Batch::assemble(header, &records).bytes().clone();
@@ -227,7 +226,7 @@ mod tests {
         assert!(scan.take(&stored(&plain(2, "a=1 b=1 c=1"))));
         assert!(!scan.take(&stored(&plain(5, "d=1 e=1"))));
         assert_eq!(scan.end(), 7);
-        // However little there is: one batch is always taken.
+        // One batch is always scanned, however small the budget.
         let mut scan = Scan::new(Aborted::default(), 0, 1, 0);
         assert!(!scan.take(&stored(&plain(0, "a=1 b=1"))));
         assert_eq!(scan.end(), 2);

@@ -1,15 +1,15 @@
-//! What of a batch survives compaction: a pure function of the batch and of what was found out
-//! about the log before. As Kafka's `Cleaner` decides.
+//! The compaction filter: decides which records of a batch to keep, from the batch and the results
+//! of the scan alone. The rules are those of Kafka's `Cleaner`.
 //!
-//! - A record stays if it is the newest of its key. Records behind those that were looked at are
-//!   not asked about.
-//! - A record without value, a tombstone, stays until `delete.retention.ms` have passed since it
-//!   was first alone: whoever read an older record has so long to read it too. That time, the
-//!   *delete horizon*, stands in its batch.
-//! - Records of aborted transactions go; nothing of an undecided one is asked about.
-//! - A marker stays while a batch of its transaction is left, and `delete.retention.ms` longer.
-//! - The last batch of a producer stays, if need be without records: its sequence numbers are what
-//!   a broker knows of the producer when it has nothing but the log.
+//! - A record is kept if it is the newest of its key (`INV-P5`). Records after the scanned range
+//!   never reach the filter.
+//! - A tombstone is kept for `delete.retention.ms` after its first compaction, so that a consumer
+//!   that read an older value has time to see it. That deadline, the *delete horizon*, is stored in
+//!   its batch.
+//! - Records of aborted transactions are removed. Open transactions never reach the filter.
+//! - A marker is kept while its transaction has a batch left, and for `delete.retention.ms` after.
+//! - A producer's last batch is kept, empty if necessary, so that its sequence number can be
+//!   recovered from the log alone.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -25,21 +25,21 @@ use store_adapter::rebuild::{RebuildError, Rebuilt, hollow, rebuild};
 use store_adapter::records::Record;
 use store_adapter::store::{Left, Sieve, StoredBatch};
 
-/// Memory of a key beside its bytes, about.
+/// Approximate memory per key, in addition to the key's bytes.
 const KEY_OVERHEAD: usize = 64;
-/// Memory of a transaction or a producer that is known, about.
+/// Approximate memory per aborted transaction or producer.
 const KNOWN_BYTES: usize = 48;
 
-/// The newest offset of every key that was seen.
+/// The offset map: the newest offset of each scanned key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NewestOffsets {
-    /// Only looked up, so its order cannot show.
+    /// Never iterated, so hash order cannot affect the result.
     offsets: HashMap<Box<[u8]>, i64>,
     bytes: usize,
 }
 
 impl NewestOffsets {
-    /// Notes a record. Offsets come in order.
+    /// Records a key's offset. Must be called in offset order.
     pub fn note(&mut self, key: &[u8], offset: i64) {
         if let Some(newest) = self.offsets.get_mut(key) {
             *newest = offset;
@@ -49,7 +49,7 @@ impl NewestOffsets {
         self.offsets.insert(key.into(), offset);
     }
 
-    /// Bytes of memory, about.
+    /// Approximate memory use in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -59,12 +59,12 @@ impl NewestOffsets {
     }
 }
 
-/// The transactions that were aborted, by producer.
+/// Index of aborted transactions: maps `(producer, last offset)` to the first offset.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Aborted(Arc<BTreeMap<(ProducerId, i64), i64>>);
 
 impl Aborted {
-    /// Of a list.
+    /// Builds the index.
     pub fn new(aborted: &[AbortedTxn]) -> Self {
         let keyed = aborted
             .iter()
@@ -72,7 +72,7 @@ impl Aborted {
         Self(Arc::new(keyed.collect()))
     }
 
-    /// Whether a batch is of an aborted transaction.
+    /// Whether a batch belongs to an aborted transaction.
     pub fn has(&self, header: &BatchHeader) -> bool {
         if !header.is_transactional() {
             return false;
@@ -83,38 +83,38 @@ impl Aborted {
     }
 }
 
-/// The last thing that a producer wrote.
+/// Identifies a producer's last batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LastWritten {
-    /// Last offset of its last batch of this epoch; `None` when it has written but markers.
+    /// Last offset of its last data batch in this epoch, or `None` if it has only markers.
     pub last_offset: Option<i64>,
-    /// Its epoch.
+    /// The producer epoch.
     pub epoch: ProducerEpoch,
 }
 
-/// What is known of a log before its batches are judged.
+/// The compaction filter for one log.
 #[derive(Debug, Clone, Default)]
 pub struct Survivors {
-    /// The newest records.
+    /// The newest offset of each key.
     pub newest: NewestOffsets,
     /// Aborted transactions.
     pub aborted: Aborted,
-    /// Markers, by offset, of whose transactions no batch is left.
+    /// Offsets of markers whose transactions have no batch left.
     pub needless_markers: BTreeSet<i64>,
-    /// What is known of producers that are not forgotten yet.
+    /// The last batch of each producer that has not expired.
     pub producers: BTreeMap<ProducerId, LastWritten>,
-    /// The time, ms since the Unix epoch.
+    /// Current time, in ms since the Unix epoch.
     pub now_ms: i64,
     /// `delete.retention.ms`.
     pub delete_retention_ms: i64,
-    /// Whether tombstones stay however old they are: a batch that can't be taken apart, or lies in
-    /// a damaged file, may hold an older record of their key, which would be back without them.
+    /// Whether to keep tombstones regardless of age. An unreadable batch or a corrupt file may hold
+    /// an older record of the key, which would reappear without the tombstone.
     pub tombstones_stay: bool,
-    /// Is told the latest delete horizon that a judged batch waits for; 0 is none.
+    /// Output: the latest pending delete horizon among the filtered batches, or 0 if there is none.
     pub awaited_ms: Arc<AtomicI64>,
 }
 
-/// The last batches of the producers of a partition, as far as they matter below `upto`.
+/// Returns each producer's last batch, omitting those at or after `upto`.
 pub fn last_written(states: &ProducerStates, upto: i64) -> Vec<(ProducerId, LastWritten)> {
     let last = states.producers().map(|(id, entry)| {
         let batches = entry.window.batches();
@@ -124,7 +124,7 @@ pub fn last_written(states: &ProducerStates, upto: i64) -> Vec<(ProducerId, Last
         };
         (id, last)
     });
-    // A later one is none of those that are judged.
+    // Later batches never reach the filter.
     last.filter(|(_, last)| last.last_offset.is_none_or(|offset| offset < upto))
         .collect()
 }
@@ -140,12 +140,12 @@ impl Sieve for Survivors {
 }
 
 impl Survivors {
-    /// Bytes of memory of what is known beside keys and markers, about.
+    /// Approximate memory use in bytes, excluding keys and markers.
     pub fn known_bytes(&self) -> usize {
         (self.aborted.0.len() + self.producers.len()) * KNOWN_BYTES
     }
 
-    /// What is left of a batch. One that can't be taken apart stays as it is.
+    /// Returns what remains of a batch. A batch that can't be parsed is kept unchanged.
     pub fn judge(&self, batch: &Bytes) -> Left {
         self.left(batch, self.tombstones_stay)
     }
@@ -181,7 +181,7 @@ impl Survivors {
         tombstones_stay: bool,
     ) -> Result<Rebuilt, RebuildError> {
         if tombstones_stay {
-            // Their time begins when they are alone.
+            // Set no delete horizon while an older record of the key may remain.
             return rebuild(batch, None, |record| self.is_newest(header, record));
         }
         let mut tombstones = false;
@@ -235,14 +235,14 @@ impl Survivors {
         }
     }
 
-    /// Whether the delete horizon of a batch is not passed, or not set.
+    /// Whether the batch's delete horizon is unset or still in the future.
     fn is_early(&self, header: &BatchHeader) -> bool {
         header
             .delete_horizon()
             .is_none_or(|horizon| self.now_ms < horizon)
     }
 
-    /// The delete horizon of a batch that gets one now.
+    /// Computes a new delete horizon and records it in `awaited_ms`.
     fn horizon(&self) -> i64 {
         let horizon = self.now_ms.saturating_add(self.delete_retention_ms);
         self.awaited_ms.fetch_max(horizon, Ordering::Relaxed);
