@@ -1,8 +1,8 @@
-//! Reads ahead of a reader whose log lies scattered between others.
+//! Read-ahead for a log whose batches are interleaved with those of other logs.
 //!
-//! The system reads ahead of who goes through a file from one byte to the next. Who takes a batch
-//! here and a batch there would wait for the disk once for each, so the disk is asked for all of
-//! them at once: for those of this read, and after its response for those of the next reads.
+//! The kernel reads ahead only for sequential access, so each scattered batch would cost a separate
+//! wait for the disk. This module prefetches them together: first the batches of the current read
+//! and, after its response, those of the next reads.
 
 use std::ops::Range;
 
@@ -13,21 +13,21 @@ use super::shard::Log;
 use super::walk::Taken;
 use crate::volume::{FileRange, VolumeFile};
 
-/// Most bytes of a file that are asked for at once.
+/// Limit on the bytes of one prefetch.
 const BYTES_MAX: u64 = 8 << 20;
-/// Most extents that are.
+/// Limit on the extents of one prefetch.
 const EXTENTS_MAX: usize = 256;
-/// How many further reads of the same size are prepared.
+/// Number of further reads of the same size to prefetch.
 const READS_AHEAD: u64 = 3;
 
-/// Asks for the part of `extents` that this read needs, unless that was done.
+/// Prefetches the part of `extents` that this read needs, unless that has been done already.
 pub(super) fn read_ahead(file: &dyn VolumeFile, extents: &[Extent], taken: &mut Taken) {
     if taken.next >= taken.ahead {
         taken.ahead = ask(file, extents, taken.max_bytes as u64);
     }
 }
 
-/// Asks for what the reads after `last` will need of a closed file, while the client is busy.
+/// Prefetches the batches after offset `last` from a closed file, while the client is busy.
 pub(super) fn prepare(files: &Files, log: &Log, last: Option<i64>, max_bytes: usize) -> Option<()> {
     let next = last?.saturating_add(1);
     let segment = log.index.read().sealed.at_offset(next).next()?;
@@ -42,7 +42,7 @@ pub(super) fn prepare(files: &Files, log: &Log, last: Option<i64>, max_bytes: us
     Some(())
 }
 
-/// Asks for the first `wanted` bytes, unless their end is cached. Returns the offset after them.
+/// Prefetches the first `wanted` bytes unless their end is cached. Returns the offset after them.
 fn ask(file: &dyn VolumeFile, extents: &[Extent], wanted: u64) -> i64 {
     let (parts, next) = scattered(extents, wanted);
     let ranges = parts
@@ -52,8 +52,8 @@ fn ask(file: &dyn VolumeFile, extents: &[Extent], wanted: u64) -> i64 {
     next
 }
 
-/// The parts of the file that hold the first `wanted` bytes of `extents`, none if they lie in one;
-/// and the offset behind them.
+/// Returns the file ranges that hold the first `wanted` bytes of `extents`, and the offset after
+/// them. A single range is omitted, because one read covers it.
 fn scattered(extents: &[Extent], wanted: u64) -> (Vec<Range<u64>>, i64) {
     let mut parts: Vec<Range<u64>> = Vec::new();
     let (mut own, mut all, mut behind) = (0, 0, 0);

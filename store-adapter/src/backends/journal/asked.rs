@@ -1,4 +1,4 @@
-//! Rewrites that were asked for, and wait for whoever gives the space of a shard back.
+//! The queue of compaction requests for a shard's background rewrite task.
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -6,31 +6,31 @@ use tokio::sync::Notify;
 use super::queue::{Reply, answer};
 use crate::store::{Rewrite, Rewritten, StoreError};
 
-/// Rewrites that wait for one shard before further ones are refused.
+/// Maximum number of queued requests per shard. Further ones are rejected.
 const WAITING_MAX: usize = 1024;
 
-/// A rewrite that was asked for.
+/// A queued compaction request and the channel for its result.
 #[derive(Debug)]
 pub(crate) struct Asked {
     pub(super) rewrite: Rewrite,
     pub(super) reply: Reply<Rewritten>,
 }
 
-/// The shard has ended.
+/// The error for a request to a closed shard.
 pub(super) fn closed() -> StoreError {
     StoreError::Offline("the shard is closed".to_owned())
 }
 
-/// The rewrites that wait for whoever gives the space of a shard back.
+/// One shard's queue of compaction requests.
 #[derive(Debug, Default)]
 pub(crate) struct Rewrites {
-    /// `None` once nobody takes them any more.
+    /// `None` once the queue is closed.
     waiting: Mutex<Option<Vec<Asked>>>,
     pushed: Notify,
 }
 
 impl Rewrites {
-    /// Nothing waits, and what comes is taken.
+    /// Creates an open, empty queue. The `Default` value is a closed one.
     pub(crate) fn new() -> Self {
         Self {
             waiting: Mutex::new(Some(Vec::new())),
@@ -38,7 +38,7 @@ impl Rewrites {
         }
     }
 
-    /// Adds one, or refuses it at once.
+    /// Queues a request, or rejects it immediately if the queue is full or closed.
     pub(crate) fn push(&self, rewrite: Rewrite, reply: Reply<Rewritten>) {
         let refused = match &mut *self.waiting.lock() {
             None => Some((reply, closed())),
@@ -57,12 +57,12 @@ impl Rewrites {
         }
     }
 
-    /// Completes when something was added.
+    /// Waits until a request has been queued.
     pub(super) async fn pushed(&self) {
         self.pushed.notified().await;
     }
 
-    /// What waits.
+    /// Removes and returns all queued requests.
     pub(super) fn take(&self) -> Vec<Asked> {
         self.waiting
             .lock()
@@ -71,14 +71,14 @@ impl Rewrites {
             .unwrap_or_default()
     }
 
-    /// Refuses what waits: it can't be done now, and whoever asks has other shards.
+    /// Rejects all queued requests, so that the caller can move on to other shards.
     pub(super) fn refuse(&self, why: &str) {
         for asked in self.take() {
             answer(asked.reply, Err(StoreError::Unavailable(why.to_owned())));
         }
     }
 
-    /// Refuses what waits and what comes.
+    /// Rejects all queued and future requests.
     pub(super) fn close(&self) {
         for asked in self.waiting.lock().take().unwrap_or_default() {
             answer(asked.reply, Err(closed()));

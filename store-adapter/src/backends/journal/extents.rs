@@ -1,16 +1,20 @@
-//! Where a log's batches lie: extents of one file, and the index of a whole file.
+//! The in-memory indexes that map offsets to file positions, and the file footer that stores them.
 //!
-//! An extent is a stretch of a file that starts and ends with a frame of its log; frames of other
-//! logs may lie between. It grows while its batches follow one another in offset and it stays
-//! within [`SPAN_MAX`] bytes, so a log has at most one extent per 64 KiB of a file unless its
-//! batches are larger or its timestamps jump ahead.
+//! An *extent* is a byte range of a file that starts and ends with a frame of one log; frames of
+//! other logs may be in between. It grows while its offsets are consecutive and it stays within
+//! [`SPAN_MAX`] bytes, so a log has at most one extent per 64 KiB of a file unless its batches are
+//! larger or its timestamps jump ahead.
 //!
-//! The footer of a file is a frame whose payload is, per log in order of ids: topic id,
-//! partition, number of extents (4 bytes), extents (position 8, span 4, own bytes 4, base offset
-//! 8, last offset 8, largest timestamp 8); the number of logs (4 bytes) comes first. The payload
-//! ends with the position of the footer frame (8 bytes) and the magic `FPFOOT02`, so that it is
-//! found from the end of the file. Footers with the magic `FPFOOTER` are older and have no own
-//! bytes: the span stands for them.
+//! The footer is a frame whose payload has these parts (sizes in bytes):
+//!
+//! - The number of logs (4).
+//! - For each log, in ID order: topic ID, partition, number of extents (4), and the extents.
+//! - Each extent is: position (8), span (4), the log's own bytes (4), base offset (8), last offset
+//!   (8), largest timestamp (8).
+//! - A trailer, by which the footer is found from the end of the file: the footer frame's position
+//!   (8) and the magic `FPFOOT02`.
+//!
+//! Footers with the older magic `FPFOOTER` lack the log's own bytes, so the span is used instead.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -25,13 +29,13 @@ use super::segments::Segments;
 use crate::ids::LogId;
 use crate::store::{Piece, Size};
 
-/// Bytes up to which frames are gathered in one extent.
+/// Maximum span of an extent with more than one frame, in bytes.
 pub(crate) const SPAN_MAX: u64 = 64 << 10;
-/// Bytes of the end of a footer, from which it is found.
+/// Size of the trailer that ends a footer: its position and the magic.
 pub(crate) const TRAILER_LEN: usize = 16;
 
-/// How far ahead of an extent's timestamps the next one may be to join it, ms: retention deletes
-/// no less than an extent.
+/// A batch whose timestamp is more than this far ahead starts a new extent, because retention
+/// deletes only whole extents.
 const JUMP_MAX_MS: i64 = 600_000;
 
 const FOOTER_MAGIC: &[u8; 8] = b"FPFOOT02";
@@ -39,20 +43,20 @@ const OLD_FOOTER_MAGIC: &[u8; 8] = b"FPFOOTER";
 const EXTENT_LEN: usize = 40;
 const OLD_EXTENT_LEN: usize = 36;
 
-/// A stretch of a file.
+/// A byte range of a file that holds consecutive batches of one log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Extent {
-    /// Where its first frame starts.
+    /// The position of the first frame.
     pub(crate) position: u64,
-    /// Bytes to the end of its last frame.
+    /// Bytes from `position` to the end of the last frame, including frames of other logs.
     pub(crate) span: u32,
-    /// Bytes of its log's frames in it.
+    /// Bytes of this log's frames only.
     pub(crate) bytes: u32,
     /// First offset.
     pub(crate) base: i64,
     /// Last offset.
     pub(crate) last: i64,
-    /// Largest timestamp, ms; of batches without one, the time of their append.
+    /// Largest timestamp in ms. A batch without a timestamp contributes its append time.
     pub(crate) max_timestamp: i64,
 }
 
@@ -73,13 +77,13 @@ impl Extent {
         }
     }
 
-    /// Position behind the last frame.
+    /// The position after the last frame.
     pub(crate) fn end(&self) -> u64 {
         self.position.saturating_add(u64::from(self.span))
     }
 
-    /// Makes `part` of its file hold it too, if it begins in it or at most `gap` bytes behind: by
-    /// how many bytes that has grown.
+    /// Extends `part` to cover this extent, if the extent starts inside it or at most `gap` bytes
+    /// after it. Returns the number of bytes added.
     pub(crate) fn widen(&self, part: &mut Range<u64>, gap: u64) -> Option<u64> {
         let near = (part.start..=part.end.saturating_add(gap)).contains(&self.position);
         let more = near.then(|| self.end().saturating_sub(part.end))?;
@@ -87,7 +91,7 @@ impl Extent {
         Some(more)
     }
 
-    /// What it is to who decides what is to be deleted.
+    /// The extent's offsets, size and timestamp, for retention decisions.
     pub(crate) fn piece(&self) -> Piece {
         Piece {
             base: self.base,
@@ -97,7 +101,7 @@ impl Extent {
         }
     }
 
-    /// Takes `next` in, when it continues this extent and the whole stays small enough.
+    /// Merges `next` into this extent if its offsets are consecutive and the limits allow it.
     fn absorb(&mut self, next: &Self) -> bool {
         let span = next.end().saturating_sub(self.position);
         let later = next.max_timestamp.saturating_sub(self.max_timestamp) > JUMP_MAX_MS;
@@ -112,7 +116,7 @@ impl Extent {
     }
 }
 
-/// Adds `extent` behind `extents`, merging it with the last one where that is allowed.
+/// Appends `extent`, merging it with the last one if possible.
 pub(crate) fn push(extents: &mut Vec<Extent>, extent: Extent) {
     let absorbed = extents.last_mut().is_some_and(|last| last.absorb(&extent));
     if !absorbed {
@@ -128,13 +132,13 @@ pub(crate) struct FileIndex {
 }
 
 impl FileIndex {
-    /// Takes an append frame in.
+    /// Indexes an append frame.
     pub(crate) fn add(&mut self, frame: &Frame, position: u64) {
         let extents = self.logs.entry(frame.log).or_default();
         push(extents, Extent::of(frame, position));
     }
 
-    /// Takes a round in. A log that is deleted in it has nothing from before.
+    /// Indexes a group commit. A delete frame drops the earlier extents of its log.
     pub(crate) fn add_round(&mut self, round: &FoundRound) {
         for found in &round.frames {
             match found.frame.kind {
@@ -145,7 +149,7 @@ impl FileIndex {
         }
     }
 
-    /// Extents of all logs.
+    /// The total number of extents over all logs.
     pub(crate) fn extent_count(&self) -> usize {
         self.logs.values().map(Vec::len).sum()
     }
@@ -177,14 +181,14 @@ impl FileIndex {
         }
     }
 
-    /// Reads the payload of a footer frame; the checksum of the frame was checked.
+    /// Decodes a footer frame's payload. The caller must have verified the frame's checksum.
     pub(crate) fn decode_footer(payload: &[u8]) -> Option<Self> {
         let body = payload.len().checked_sub(TRAILER_LEN)?;
         let old = payload.ends_with(OLD_FOOTER_MAGIC);
         Self::decode_form(&payload[..body], old)
     }
 
-    /// Reads an index that fills `bytes`. Memory is bounded by the bytes that are there.
+    /// Decodes an index that fills `bytes` exactly. Allocation is bounded by the input's size.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
         Self::decode_form(bytes, false)
     }
@@ -218,30 +222,30 @@ fn get_extent(bytes: &mut &[u8], old: bool) -> Option<Extent> {
     })
 }
 
-/// Position of the footer frame, when the last [`TRAILER_LEN`] bytes of a file name one.
+/// The footer frame's position, if the file's last [`TRAILER_LEN`] bytes are a valid trailer.
 pub(crate) fn footer_position(trailer: &[u8]) -> Option<u64> {
     let (mut position, magic) = trailer.split_last_chunk::<8>()?;
     let known = magic == FOOTER_MAGIC || magic == OLD_FOOTER_MAGIC;
     position.try_get_u64().ok().filter(|_| known)
 }
 
-/// What a log has in a closed file.
+/// A summary of one log's batches in one closed file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Segment {
     /// The file.
     pub(crate) file: FileId,
-    /// First offset there.
+    /// The log's first offset in the file.
     pub(crate) base: i64,
-    /// Last offset there.
+    /// The log's last offset in the file.
     pub(crate) last: i64,
-    /// Largest timestamp there, ms.
+    /// The largest timestamp, in ms.
     pub(crate) max_timestamp: i64,
-    /// Bytes of the log's frames there.
+    /// Total bytes of the log's frames in the file.
     pub(crate) bytes: u64,
 }
 
 impl Segment {
-    /// About how many of its bytes lie at or behind `start`.
+    /// Estimates the bytes at or after offset `start`, in proportion to the offsets.
     pub(crate) fn bytes_from(&self, start: i64) -> u64 {
         if start <= self.base {
             return self.bytes;
@@ -263,29 +267,29 @@ impl Segment {
     }
 }
 
-/// The index of one log: summaries for closed files, extents for the one being written.
+/// The index of one log: summaries for closed files, and extents for the active file.
 #[derive(Debug, Default)]
 pub(crate) struct LogIndex {
-    /// Closed files, in order of offset.
+    /// One summary per closed file, in offset order.
     pub(crate) sealed: Segments,
-    /// Extents in the file being written.
+    /// Extents in the active file, which is the one being written.
     pub(crate) active: Vec<Extent>,
-    /// The file being written; `None` while it holds nothing of the log.
+    /// The active file, or `None` while it holds no batch of this log.
     pub(crate) active_file: Option<FileId>,
 }
 
-/// Where the search for an offset or a time goes on.
+/// The file in which a search by offset or timestamp continues.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Place {
     /// In a closed file.
     Sealed(Segment),
-    /// In the file being written; the extents from the one that was searched for.
+    /// In the active file, with the extents from the matching one on.
     Active(FileId, Vec<Extent>),
 }
 
 impl LogIndex {
-    /// Where the batch that holds `offset`, or the first one behind it, lies. At most `max`
-    /// extents are copied.
+    /// Locates the batch that contains `offset`, or else the next one. Copies at most `max`
+    /// extents.
     pub(crate) fn locate(&self, offset: i64, max: usize) -> Option<Place> {
         if let Some(segment) = self.sealed.at_offset(offset).next() {
             return Some(Place::Sealed(segment));
@@ -296,7 +300,7 @@ impl LogIndex {
         Some(Place::Active(file, taken.to_vec()))
     }
 
-    /// The first place at or behind `offset` that may hold a timestamp of at least `time`.
+    /// The first place at or after `offset` that may hold a timestamp of at least `time`.
     pub(crate) fn locate_time(&self, offset: i64, time: i64) -> Option<Place> {
         let mut sealed = self.sealed.at_offset(offset);
         if let Some(segment) = sealed.find(|s| s.max_timestamp >= time) {
@@ -307,13 +311,13 @@ impl LogIndex {
         Some(Place::Active(self.active_file?, vec![*found]))
     }
 
-    /// Takes an append frame of `file`, the one being written, in.
+    /// Indexes an append frame of the active file `file`.
     pub(crate) fn add(&mut self, file: FileId, frame: &Frame, position: u64) {
         self.active_file = Some(file);
         push(&mut self.active, Extent::of(frame, position));
     }
 
-    /// The file being written is closed; returns whether it holds something of the log.
+    /// Summarizes the active file when it is closed. Returns whether it holds batches of this log.
     pub(crate) fn seal(&mut self) -> bool {
         let extents = std::mem::take(&mut self.active);
         let file = self.active_file.take();
@@ -326,7 +330,7 @@ impl LogIndex {
         }
     }
 
-    /// Forgets what lies wholly below `start`; returns the closed files that the log no longer
+    /// Drops the entries that end before `start`. Returns the closed files that the log no longer
     /// needs.
     pub(crate) fn drop_below(&mut self, start: i64) -> Vec<FileId> {
         let files = self.sealed.drop_below(start);
@@ -335,18 +339,18 @@ impl LogIndex {
         files
     }
 
-    /// Whether something of it lies in the closed file `id`.
+    /// Whether the closed file `id` holds batches of this log.
     pub(crate) fn has(&self, id: FileId) -> bool {
         self.segment(id).is_some()
     }
 
-    /// What of it lies in the closed file `id`. The order of offsets is that of the files.
+    /// The log's segment in the closed file `id`. Relies on file order matching offset order.
     pub(crate) fn segment(&self, id: FileId) -> Option<Segment> {
         self.sealed.in_file(id)
     }
 
-    /// What lay in `files`, which follow one another, lies in the first of them: `now`. Nothing
-    /// changes where there is more in them, or nothing.
+    /// Records that the consecutive `files` were merged into the first, by replacing their segments
+    /// with `now`. Does nothing unless the last of those segments ends at the same offset as `now`.
     pub(crate) fn join(&mut self, files: &[FileId], now: Segment) {
         let at = |segment: &Segment| files.contains(&segment.file);
         self.sealed.edit(|sealed| {
@@ -359,8 +363,8 @@ impl LogIndex {
         });
     }
 
-    /// What it holds from `from` on: a closed file is one part, an extent of the file that is being
-    /// written another.
+    /// Lists the log from offset `from` on: one piece per closed file, and one per extent of the
+    /// active file.
     pub(crate) fn parts(&self, from: i64) -> Vec<Piece> {
         let sealed = self.sealed.at_offset(from).map(|segment| Piece {
             base: segment.base,
@@ -372,15 +376,15 @@ impl LogIndex {
         sealed.chain(active.map(Extent::piece)).collect()
     }
 
-    /// About how many bytes there are from `start` on.
+    /// Estimates the log's size from offset `start` on.
     pub(crate) fn bytes_from(&self, start: i64) -> u64 {
         let sealed = self.sealed.iter().map(|segment| segment.bytes_from(start));
         let active = from_offset(&self.active, start).iter();
         sealed.sum::<u64>() + active.map(|extent| u64::from(extent.bytes)).sum::<u64>()
     }
 
-    /// What is known of the bytes from `start` on. A closed file in the middle of which that lies
-    /// is left out: only its index tells.
+    /// The log's size from `start` on, without I/O. If `start` is in the middle of a closed file,
+    /// counting begins after that file, because only its index has the exact size.
     pub(crate) fn size_from(&self, start: i64) -> Size {
         let cut = self.sealed.iter().take_while(|it| it.base < start).last();
         let from = cut.map_or(start, |cut| start.max(cut.last.saturating_add(1)));
@@ -391,8 +395,8 @@ impl LogIndex {
         Size { bytes, from }
     }
 
-    /// Forgets the closed files whose batches an earlier one has, too: it was joined with them, and
-    /// they were not removed.
+    /// Drops segments whose batches an earlier file also holds. This happens if the process stopped
+    /// after merging files and before deleting the originals.
     pub(crate) fn forget_joined(&mut self) {
         let mut end = None;
         let is_new = |segment: &Segment| {
@@ -403,7 +407,7 @@ impl LogIndex {
         self.sealed.edit(|sealed| sealed.retain(is_new));
     }
 
-    /// Whether every offset of `start..end` lies in some extent; if not, the first that does not.
+    /// The first offset in `start..end` that the index does not cover, if any.
     pub(crate) fn gap(&self, start: i64, end: i64) -> Option<i64> {
         let sealed = self.sealed.iter().map(|s| (s.base, s.last));
         let active = self.active.iter().map(|e| (e.base, e.last));
@@ -418,7 +422,7 @@ impl LogIndex {
     }
 }
 
-/// The extents from the one that holds `offset` on.
+/// The extents from the first one that ends at or after `offset`.
 pub(crate) fn from_offset(extents: &[Extent], offset: i64) -> &[Extent] {
     &extents[extents.partition_point(|e| e.last < offset)..]
 }
@@ -504,7 +508,7 @@ mod tests {
             (size.from, size.bytes)
         };
         assert_eq!(size(0), (0, 1010));
-        // What of the closed file is behind the middle of it, only its index tells.
+        // A start offset in the middle of the closed file excludes that file.
         assert_eq!(size(5), (10, 10));
         assert_eq!(size(10), (10, 10));
         assert_eq!(size(20), (20, 0));
@@ -565,18 +569,18 @@ mod tests {
         let mut found = index(&all);
         found.join(&files, joined);
         assert_eq!(sealed(&found), [all[0], joined, all[3]]);
-        // The log had nothing in the first of them, or nothing at all.
+        // The log has no segment in the first file, or in any of them.
         let mut found = index(&all[2..]);
         found.join(&files, segment(1, 10, 14));
         assert_eq!(sealed(&found), [segment(1, 10, 14), all[3]]);
         let mut found = index(&all[3..]);
         found.join(&files, joined);
         assert_eq!(sealed(&found), [all[3]]);
-        // More of it is there than was joined.
+        // The files hold more batches than were merged.
         let mut found = index(&all);
         found.join(&files, segment(1, 5, 13));
         assert_eq!(sealed(&found), all);
-        // The others were not removed before the process ended.
+        // The process stopped before it deleted the merged files.
         let mut found = index(&[all[0], joined, all[2], all[3]]);
         found.forget_joined();
         assert_eq!(sealed(&found), [all[0], joined, all[3]]);

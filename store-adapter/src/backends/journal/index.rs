@@ -1,18 +1,19 @@
-//! The local index: what lets a shard open without reading its whole journal.
+//! The local index, which lets recovery avoid scanning the whole journal.
 //!
-//! It is a hint and never the only copy of anything: each value carries its own checksum, a
-//! checkpoint is believed only when the journal has the very round that it names, and whatever is
-//! missing, stale or garbage costs reading the journal instead. It is written by the keeper, off
-//! the path of acknowledgements.
+//! The index is only a hint (`INV-S4`) and never the only copy of any data. Each value has a
+//! checksum, and a checkpoint is trusted only if the journal contains the commit frame that it
+//! names. If an entry is missing, stale or corrupt, recovery scans the journal instead. A
+//! background task (`keeper.rs`) writes the index, so it never delays an acknowledgement.
 //!
-//! Keys, all starting with a letter and the shard (4 bytes, big endian):
-//! - `k`: the checkpoint: file, position behind a committed round, that round's commit frame,
-//!   sums over the entries below.
-//! - `p` log: the catalogue entry of a log as of the checkpoint.
-//! - `i` file log: the extents of a log in the checkpoint's file.
-//! - `s` file: the index of a closed file without a footer, with the commit frame it ends with.
+//! Every key starts with a letter and the shard ID (4 bytes, big endian):
 //!
-//! A file in a key is its epoch (4 and 8 bytes) and sequence (8 bytes).
+//! - `k`: the checkpoint: a file, the position and CRC of a commit frame in it, and the count and
+//!   checksum total of the `p` and `i` entries.
+//! - `p` + log: the log's catalogue entry (name, offsets and epochs) as of the checkpoint.
+//! - `i` + file + log: the log's extents in the checkpoint's file.
+//! - `s` + file: the index of a closed file that has no footer, and its last commit frame.
+//!
+//! A file is encoded as its owner epoch (4 and 8 bytes) and sequence number (8 bytes).
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -30,40 +31,40 @@ use crate::ids::{LogId, ShardId};
 use crate::runtime::BoxFuture;
 use crate::volume::{VolumeError, VolumeFile};
 
-/// An index that can't be used. What it held is lost; nothing else is.
+/// The local index failed. Its entries may be lost, but the journal is unaffected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the local index is unavailable: {0}")]
 pub struct IndexError(pub String);
 
-/// One change of an index.
+/// One change to an index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum IndexChange {
     /// Sets the value of a key.
     Put(Vec<u8>, Vec<u8>),
-    /// Removes a key; one that is not there is as good.
+    /// Removes a key, if it exists.
     Remove(Vec<u8>),
 }
 
-/// A small ordered map on this machine. Calls block and come from io tasks only, except
-/// [`IndexStore::open`].
+/// A small ordered key-value store on the local machine. All methods except [`IndexStore::open`]
+/// block, so call them only from I/O tasks.
 pub trait IndexStore: Send + Sync + Debug + 'static {
-    /// Makes it ready, before anything else and again whenever a shard is opened. Does not poll
-    /// the volume.
+    /// Opens the index. Called before any other method, and again whenever a shard is opened. Does
+    /// not poll the volume.
     ///
     /// # Errors
-    /// When it may not be used at all: another process has it.
+    /// If the index must not be used at all, for example because another process has locked it.
     fn open(&self) -> BoxFuture<'_, Result<(), IndexError>>;
 
-    /// The entries whose keys start with `prefix`, in order of their keys.
+    /// Returns the entries whose keys start with `prefix`, in key order.
     ///
     /// # Errors
-    /// When it does not answer; what it held may be gone.
+    /// If the index failed. Its entries may be lost.
     fn scan(&self, prefix: &[u8]) -> Result<Vec<(Bytes, Bytes)>, IndexError>;
 
-    /// Makes `changes`, all or none; not necessarily durable.
+    /// Applies `changes` atomically, but not necessarily durably.
     ///
     /// # Errors
-    /// When it does not answer; what it held may be gone.
+    /// If the index failed. Its entries may be lost.
     fn apply(&self, changes: &[IndexChange]) -> Result<(), IndexError>;
 }
 
@@ -106,19 +107,19 @@ impl IndexStore for MemoryIndex {
     }
 }
 
-/// The commit frame by which a hint is tied to the journal's content.
+/// Identifies a commit frame, so that an index entry can be validated against the journal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Anchor {
-    /// Where the frame starts.
+    /// The frame's start position.
     pub(crate) position: u64,
-    /// Where it ends.
+    /// The frame's end position.
     pub(crate) end: u64,
-    /// Its checksum.
+    /// The frame's checksum.
     pub(crate) crc: u32,
 }
 
 impl Anchor {
-    /// Whether `file` has that frame.
+    /// Whether `file` contains this commit frame.
     pub(crate) async fn holds(&self, file: &dyn VolumeFile) -> Result<bool, VolumeError> {
         let bytes = file.read_at(self.position, FRAME_HEADER_LEN).await?;
         let Some((frame, crc)) = Frame::decode(&bytes) else {
@@ -143,16 +144,16 @@ impl Anchor {
     }
 }
 
-/// A catalogue and the index of one file as of a committed round.
+/// A loaded checkpoint: the shard's table of logs and one file's index, as of a group commit.
 #[derive(Debug)]
 pub(crate) struct Hint {
-    /// The file.
+    /// The file that contains the group commit.
     pub(crate) file: FileId,
-    /// The round's end.
+    /// The group commit's last frame.
     pub(crate) anchor: Anchor,
-    /// The catalogue there.
+    /// The table of logs as of `anchor`.
     pub(crate) table: Table,
-    /// The file's index up to there.
+    /// The file's index up to `anchor`.
     pub(crate) index: FileIndex,
 }
 
@@ -176,21 +177,21 @@ fn with_log(mut key: Vec<u8>, log: LogId) -> Vec<u8> {
     key
 }
 
-/// Ends a value with its checksum, which the key is part of.
+/// Appends a checksum that covers both the key and the value.
 fn sealed(key: &[u8], mut value: BytesMut) -> Vec<u8> {
     let crc = crc32c::crc32c_append(crc32c::crc32c(key), &value);
     value.put_u32(crc);
     value.to_vec()
 }
 
-/// The value without its checksum, if that is right, and the checksum.
+/// Verifies a value's checksum. Returns the value without it, and the checksum.
 fn opened<'a>(key: &[u8], value: &'a [u8]) -> Option<(&'a [u8], u32)> {
     let (body, crc) = value.split_last_chunk::<4>()?;
     let crc = u32::from_be_bytes(*crc);
     (crc32c::crc32c_append(crc32c::crc32c(key), body) == crc).then_some((body, crc))
 }
 
-/// What the checkpoint's sums add up: entries in any order.
+/// An order-independent digest of a set of entries, which detects missing or stale ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 struct Sum {
     count: u64,
@@ -216,27 +217,27 @@ impl Sum {
     }
 }
 
-/// What changed since the last checkpoint.
+/// The changes since the last checkpoint.
 #[derive(Debug)]
 pub(crate) struct Changes {
-    /// The file.
+    /// The active file.
     pub(crate) file: FileId,
-    /// The last committed round.
+    /// The last commit frame.
     pub(crate) anchor: Anchor,
-    /// Logs that changed, with their extents in the file; `None` for one that is gone.
+    /// The changed logs, with their extents in the file. `None` marks a deleted log.
     pub(crate) logs: BTreeMap<LogId, Option<(CatalogueEntry, Vec<Extent>)>>,
-    /// Whether these are all logs there are.
+    /// Whether `logs` lists every log of the shard.
     pub(crate) all: bool,
 }
 
-/// Writes checkpoints of one shard; remembers the checksums of what it wrote.
+/// Writes one shard's checkpoints incrementally, tracking the checksums of the stored entries.
 #[derive(Debug)]
 pub(crate) struct Checkpointer {
     shard: ShardId,
     file: Option<FileId>,
     entries: BTreeMap<LogId, u32>,
     extents: BTreeMap<LogId, u32>,
-    /// Whether what is written does not add up: everything is needed again.
+    /// Whether the stored entries may not match the checksums, so a full checkpoint is needed.
     broken: bool,
 }
 
@@ -359,7 +360,7 @@ fn sum(crcs: &BTreeMap<LogId, u32>) -> Sum {
     sum
 }
 
-/// Loads the checkpoint of a shard; `None` when there is none that adds up.
+/// Loads a shard's checkpoint. Returns `None` if it is missing or fails validation.
 pub(crate) fn load(store: &dyn IndexStore, shard: ShardId) -> Result<Option<Hint>, IndexError> {
     let key = shard_key(b'k', shard);
     let found = store.scan(&key)?;
@@ -413,7 +414,7 @@ fn checkpoint(shard: ShardId, mut body: &[u8]) -> Option<(FileId, Anchor, (Sum, 
     Some((FileId { shard, epoch, seq }, anchor, sums))
 }
 
-/// The change that keeps the index of a closed file without a footer.
+/// The change that stores the index of a closed file without a footer.
 pub(crate) fn keep_file(file: FileId, anchor: Anchor, index: &FileIndex) -> IndexChange {
     let key = file_key(b's', file);
     let mut value = BytesMut::new();
@@ -423,12 +424,12 @@ pub(crate) fn keep_file(file: FileId, anchor: Anchor, index: &FileIndex) -> Inde
     IndexChange::Put(key, value)
 }
 
-/// The change that forgets a file that was removed.
+/// The change that removes the index of a deleted file.
 pub(crate) fn forget_file(file: FileId) -> IndexChange {
     IndexChange::Remove(file_key(b's', file))
 }
 
-/// The index of a closed file without a footer, if one is kept.
+/// Loads the index of a closed file without a footer, if one is stored.
 pub(crate) fn load_file(
     store: &dyn IndexStore,
     file: FileId,
@@ -442,7 +443,7 @@ pub(crate) fn load_file(
     }))
 }
 
-/// The index of a file without a footer, whose data ends at `len`, if the local index has it.
+/// Loads the index of a file without a footer, if it matches the file and its data length `len`.
 pub(crate) async fn kept_index(
     index: &Arc<dyn IndexStore>,
     file: &dyn VolumeFile,

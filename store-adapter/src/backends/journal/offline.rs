@@ -1,9 +1,8 @@
-//! A shard as it lies on the volume, read without changing anything: for people who look into a
-//! store while no broker runs.
+//! Read-only inspection of a shard, for tools that run while no broker does.
 //!
-//! The same code finds out what there is as in an opening: only that nothing is claimed, sealed,
-//! synced or begun. Of a shard that a broker writes meanwhile it is a moving target: what it says
-//! is then of no moment in particular, and a file may be gone when it is read.
+//! It uses the recovery code, but does not claim the shard or seal, sync or create any file. If a
+//! broker writes to the shard meanwhile, the result is not a consistent snapshot, and a file may be
+//! deleted before it is read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,57 +28,57 @@ use crate::ids::{LeaderEpoch, LogId, ShardId};
 use crate::store::{Bounds, Passed, StoreError, StoredBatch};
 use crate::volume::{Volume, VolumePath};
 
-/// Bytes that are read at once where all batches of a log are.
+/// Maximum bytes per read when iterating over a log.
 const READ_BYTES: usize = 1 << 20;
 
-/// A log as it lies there.
+/// A log's state on the volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OfflineLog {
-    /// The log.
+    /// The log's ID.
     pub id: LogId,
     /// The topic's name at creation.
     pub name: String,
-    /// Start and end.
+    /// The log start and end offsets.
     pub bounds: Bounds,
-    /// The leader epoch that holds it.
+    /// The leader epoch that may write to the log.
     pub epoch: Option<LeaderEpoch>,
     /// The leader epoch of its last batch.
     pub last_epoch: Option<LeaderEpoch>,
-    /// Bytes of it from its start on, about.
+    /// Approximate size in bytes from the log start offset on.
     pub bytes: u64,
-    /// Why it can't be served, if it can't.
+    /// The error that would keep the log offline, if any.
     pub damaged: Option<StoreError>,
 }
 
-/// A journal file as it lies there.
+/// A journal file's state on the volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OfflineFile {
     /// Its path on the volume.
     pub path: String,
-    /// Bytes that count, footer included.
+    /// Valid length in bytes, including the footer.
     pub bytes: u64,
     /// Whether it ends with a footer.
     pub footer: bool,
-    /// Bytes that logs still need, about.
+    /// Approximate bytes of live data.
     pub needed: u64,
-    /// Logs that need it.
+    /// Number of logs with live data in the file.
     pub logs: usize,
-    /// Bytes of a tail that was never acknowledged.
+    /// Size in bytes of an incomplete write at the end of the file.
     pub torn_bytes: u64,
-    /// Whether something in it is damaged.
+    /// Whether the file is corrupt.
     pub damaged: bool,
 }
 
-/// Something that is not as it should be.
+/// A problem found by a check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
-    /// Where.
+    /// The affected path on the volume.
     pub path: String,
-    /// What.
+    /// A description of the problem.
     pub what: String,
 }
 
-/// A shard that was read.
+/// A read-only view of a shard.
 #[derive(Debug)]
 pub struct OfflineShard {
     shard: ShardId,
@@ -111,10 +110,10 @@ pub async fn shards(volume: &Arc<dyn Volume>) -> Result<Vec<ShardId>, StoreError
 }
 
 impl OfflineShard {
-    /// Reads what a shard holds.
+    /// Loads a shard's logs and files.
     ///
     /// # Errors
-    /// Where an opening would refuse the shard.
+    /// If recovery would reject the shard.
     pub async fn read(volume: Arc<dyn Volume>, shard: ShardId) -> Result<Self, StoreError> {
         #[cfg(feature = "sled")]
         crate::backends::kv::refuse_kv(&volume, shard).await?;
@@ -147,7 +146,7 @@ impl OfflineShard {
         Ok(Self::of(volume, shard, files, table, reads, indexes))
     }
 
-    /// What readers need of what was read.
+    /// Builds the readers' per-log state from the files that were read.
     fn of(
         volume: Arc<dyn Volume>,
         shard: ShardId,
@@ -185,7 +184,7 @@ impl OfflineShard {
                 shard: Arc::clone(&closed),
                 bounds: watch::Sender::new(entry.bounds),
                 index: RwLock::new(index),
-                // What is left of a damaged log is read: every batch is checked by itself.
+                // Allow reading the rest of a corrupt log, since each batch has its own checksum.
                 damaged: None,
             };
             logs.insert(id, (Arc::new(log), found));
@@ -227,7 +226,7 @@ impl OfflineShard {
         self.found.iter().map(|(_, file)| file)
     }
 
-    /// The parts of a log in the files: path, first and last offset, bytes, largest timestamp (ms).
+    /// A log's part of each file: path, first and last offset, bytes, largest timestamp (ms).
     pub fn segments(&self, id: LogId) -> Vec<(String, i64, i64, u64, i64)> {
         let Some((log, _)) = self.logs.get(&id) else {
             return Vec::new();
@@ -240,10 +239,11 @@ impl OfflineShard {
         index.sealed.iter().map(shown).collect()
     }
 
-    /// Batches from the one that holds `from` on, about 1 MiB of them; none at the end.
+    /// Reads about 1 MiB of batches, starting with the one that contains `from`. Returns none at
+    /// the log end offset.
     ///
     /// # Errors
-    /// As of [`crate::store::LogStore::read`].
+    /// The same as [`crate::store::LogStore::read`].
     pub async fn batches(&self, id: LogId, from: i64) -> Result<Vec<StoredBatch>, StoreError> {
         let (log, _) = self.logs.get(&id).ok_or(StoreError::NotFound)?;
         let range = Range {
@@ -257,14 +257,14 @@ impl OfflineShard {
         Ok(read.into_iter().filter_map(Passed::read).collect())
     }
 
-    /// Where the batches go on behind one from `offset` on that can't be read: the first offset of
-    /// the first whole one. `None` when there is none.
+    /// Where to resume after an unreadable batch at `offset`: the base offset of the next intact
+    /// batch, if there is one.
     pub async fn behind(&self, id: LogId, offset: i64) -> Option<i64> {
         let (log, _) = self.logs.get(&id)?;
         reader::behind(&self.files, log, offset).await
     }
 
-    /// What is not as it should be: damaged logs and files; `deep`, every byte of every file and
+    /// Reports corrupt logs and files. With `deep`, also verifies every byte of every file and
     /// every batch of every log.
     pub async fn check(&self, deep: bool) -> Vec<Finding> {
         let mut findings = Vec::new();
@@ -330,7 +330,7 @@ impl OfflineShard {
     }
 }
 
-/// What there is to say of a log that can't be read.
+/// The finding for a log that cannot be read.
 pub(crate) fn finding(name: &str, id: LogId, error: &StoreError) -> Finding {
     let what = match error {
         StoreError::Corrupt { path, why } => {

@@ -1,4 +1,4 @@
-//! How a log's batches lie, for those who decide what is to be deleted.
+//! Lists a log's offset ranges with their sizes and timestamps, for retention decisions.
 
 use super::extents::{Extent, Place, from_offset};
 use super::files::Files;
@@ -6,10 +6,10 @@ use super::reader::{RETRIES_MAX, bounds_for, has_gone, index_of, missing};
 use super::shard::Log;
 use crate::store::{Piece, StoreError};
 
-/// Most extents that are copied at once.
+/// Maximum number of extents copied from the index per lookup.
 const EXTENTS_MAX: usize = 1024;
 
-/// Pieces from the one that holds `from` on, until they have `min_bytes`.
+/// Returns pieces from the one that contains offset `from`, until they total `min_bytes`.
 pub(crate) async fn pieces(
     files: &Files,
     log: &Log,
@@ -43,7 +43,7 @@ pub(crate) async fn pieces(
             None => {}
         }
         if found.next == before {
-            // What is looked for may have been trimmed away meanwhile.
+            // The log start offset may have advanced meanwhile, which is not corruption.
             bounds_for(log, from)?;
             return Err(missing(log, found.next));
         }

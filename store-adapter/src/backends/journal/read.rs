@@ -1,4 +1,4 @@
-//! What an opening reads of one journal file, and what of that it keeps.
+//! The result of reading one journal file during recovery.
 
 use std::collections::BTreeMap;
 
@@ -10,42 +10,41 @@ use super::keeper::apply;
 use crate::ids::{LogId, ShardId};
 use crate::store::StoreError;
 
-/// What one file gave.
+/// The state that recovery found in one file.
 #[derive(Debug)]
 pub(crate) struct Read {
-    /// Which.
+    /// The file's ID.
     pub(crate) id: FileId,
-    /// As readers know it.
+    /// The file's length and whether it has a footer, for readers.
     pub(crate) closed: Closed,
-    /// Where its data ends.
+    /// The position at which the data ends, excluding the footer.
     pub(crate) data_end: u64,
-    /// Lsn behind it.
+    /// The log sequence number (LSN) at the end of the data.
     pub(crate) end_lsn: u64,
-    /// Lsn of position 0.
+    /// The LSN of position 0.
     pub(super) first_lsn: u64,
-    /// Start and end of what is not known to be durable: the last round, or the footer.
+    /// The byte range that may not be durable yet: the last group commit, or the footer.
     pub(crate) unsynced: Option<(u64, u64)>,
-    /// Where its batches lie, until [`Read::settle`].
+    /// The positions of the file's batches. [`Read::settle`] takes this.
     pub(super) index: FileIndex,
-    /// Bytes of a torn tail.
+    /// Size in bytes of an incomplete write at the end of the file.
     pub(crate) torn_bytes: u64,
-    /// The last commit frame, when the index should be kept locally: there is no footer.
+    /// The last commit frame, if the file has no footer and its index should be stored locally.
     pub(super) keep: Option<Anchor>,
-    /// Whether something in it is not right: it is kept whatever happens.
+    /// Whether the file is corrupt. A corrupt file is never deleted.
     pub(crate) damaged: bool,
 }
 
 impl Read {
-    /// Notes damage for which no log is offline.
+    /// Logs the corruption and marks the file. This alone takes no log offline.
     pub(crate) fn found_damaged(&mut self, what: &str) {
         tracing::error!(path = %path(self.id), "journal file is corrupt: {what}");
         self.damaged = true;
         self.keep = None;
     }
 
-    /// Makes the file known to `files`, with its index, and what each log has in it to `logs`.
-    /// There may be any number of files, and of batches in each: only the latter is kept for
-    /// certain.
+    /// Registers the file and its index with `files`, and adds a summary per log to `logs`. Only
+    /// the summaries are certain to stay in memory, because the full indexes have no size bound.
     pub(crate) fn settle(&mut self, files: &Files, logs: &mut BTreeMap<LogId, LogIndex>) {
         let index = std::mem::take(&mut self.index);
         for (log, extents) in &index.logs {
@@ -56,7 +55,7 @@ impl Read {
         files.add(self.id, self.closed, Some(index));
     }
 
-    /// Keeps its index locally, if it has no footer, before [`Read::settle`].
+    /// Saves the index of a file without a footer in the local index. Call before [`Read::settle`].
     pub(crate) fn keep_index(&self, local: &dyn IndexStore) {
         if let Some(anchor) = self.keep {
             apply(local, &[keep_file(self.id, anchor, &self.index)]);
@@ -64,8 +63,8 @@ impl Read {
     }
 }
 
-/// What is said of a log that misses batches from `offset` on: the damaged file that had them, or
-/// between which files they were.
+/// The error for a log with batches missing from `offset` on. It names the corrupt file that held
+/// them, or else the files on either side of the gap.
 pub(crate) fn hole(shard: ShardId, reads: &[Read], log: &LogIndex, offset: i64) -> StoreError {
     let is_before = |segment: &Segment| segment.base <= offset;
     let before = log

@@ -1,4 +1,4 @@
-//! Reads batches: an extent is one read of the file, sliced per batch, checked again by `walk`.
+//! Serves reads and timestamp lookups: finds extents in the index, and has `walk` validate them.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,47 +19,47 @@ use super::shard::Log;
 use super::walk::{Taken, Walk};
 use crate::store::{Bounds, Passed, Piece, StoreError, StoredBatch};
 
-/// Jobs that may wait for one reader; more wait where they are asked.
+/// Queue capacity of one reader task. When the queue is full, callers wait.
 pub(crate) const JOBS_MAX: usize = 256;
-/// Most bytes of one read, unless one extent is larger.
+/// A read takes no more extents once it has this many bytes.
 const READ_MAX: u64 = 4 << 20;
-/// Least bytes worth a read.
+/// Minimum target size of a read, in bytes.
 const READ_MIN: u64 = 64 << 10;
-/// Bytes of other logs between two extents that are read along with them.
+/// Two extents share a read if at most this many bytes of other logs separate them.
 pub(super) const GAP_MAX: u64 = 64 << 10;
-/// Most extents that are looked at for one read.
+/// Maximum number of the active file's extents considered for one read.
 const EXTENTS_MAX: usize = 256;
-/// How often a read follows a place that moves.
+/// Maximum number of retries when a concurrent rewrite moves the data.
 pub(crate) const RETRIES_MAX: u32 = 8;
 
 /// A range to read.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Range {
-    /// First offset wanted.
+    /// The first offset to read.
     pub(crate) from: i64,
-    /// Bytes after which no batch is added.
+    /// Limit on the total size of the returned batches.
     pub(crate) max_bytes: usize,
-    /// Offset that is not wanted any more.
+    /// The end offset, exclusive.
     pub(crate) upto: i64,
-    /// Whether a first batch of more than `max_bytes` is not wanted either.
+    /// Whether `max_bytes` applies even to the first batch.
     pub(crate) within: bool,
-    /// When it is, if the batches are only passed on: large ones that were right lately are not
-    /// read.
+    /// The current time, if the batches are only forwarded to a client. Large batches that were
+    /// recently CRC-checked are then returned as file ranges, without a read (`INV-S4`).
     pub(crate) passes: Option<Duration>,
 }
 
-/// Something to read.
+/// A request to a reader task.
 #[derive(Debug)]
 pub(crate) enum Job {
-    /// Batches of a range.
+    /// Reads the batches in a range.
     Read(Arc<Log>, Range, Reply<Vec<Passed>>),
-    /// The first batch from an offset on with a timestamp.
+    /// Finds the first batch, from an offset on, that reaches a timestamp.
     Find(Arc<Log>, i64, i64, Reply<Option<StoredBatch>>),
-    /// Pieces from an offset on, and how many bytes of them.
+    /// Lists pieces from an offset on, until they total the given number of bytes.
     Pieces(Arc<Log>, i64, u64, Reply<Vec<Piece>>),
 }
 
-/// Reads until nobody can ask any more.
+/// Runs a reader task until its queue is closed.
 pub(crate) async fn run(files: Arc<Files>, mut jobs: mpsc::Receiver<Job>) {
     while let Some(job) = jobs.recv().await {
         match job {
@@ -96,7 +96,7 @@ pub(crate) async fn ask<T>(
     outcome.await.map_err(|_| closed())?
 }
 
-/// The bounds of `log`, if `from` lies in them.
+/// Returns the log's start and end offsets, or `OutOfRange` if `from` is outside them.
 pub(crate) fn bounds_for(log: &Log, from: i64) -> Result<Bounds, StoreError> {
     log.check()?;
     let bounds = *log.bounds.borrow();
@@ -118,10 +118,10 @@ pub(crate) async fn read(
     while !taken.is_full() {
         match read_more(files, log, &mut taken).await {
             Ok(()) => {}
-            // What was found before is good.
+            // Return the batches read before the error.
             Err(_) if !taken.batches.is_empty() => break,
             Err(error) => {
-                // The range may have been trimmed away meanwhile.
+                // The log start offset may have advanced meanwhile.
                 bounds_for(log, range.from)?;
                 return Err(error);
             }
@@ -130,8 +130,8 @@ pub(crate) async fn read(
     Ok(taken.batches)
 }
 
-/// What is asked for, if all of it may be passed on unread and is found without a look at the disk:
-/// then nobody has to be asked.
+/// The zero-copy fast path, which needs no reader task. Returns `None` unless the whole range can
+/// be returned as file ranges without disk access.
 pub(crate) fn pass(files: &Files, log: &Log, range: Range) -> Option<Vec<Passed>> {
     range.passes?;
     let mut taken = Taken::nothing(range, bounds_for(log, range.from).ok()?);
@@ -161,7 +161,7 @@ async fn read_more(files: &Files, log: &Log, taken: &mut Taken) -> Result<(), St
     let place = log.index.read().locate(taken.next, EXTENTS_MAX);
     let outcome = read_place(files, log, taken, place.as_ref()).await;
     if outcome.is_err() && taken.retries < RETRIES_MAX && has_gone(files, place.as_ref()) {
-        // What was in it was trimmed away, or is in another file by now.
+        // The data was deleted or moved to another file meanwhile.
         bounds_for(log, taken.next)?;
         taken.retries += 1;
         return Ok(());
@@ -169,7 +169,7 @@ async fn read_more(files: &Files, log: &Log, taken: &mut Taken) -> Result<(), St
     outcome
 }
 
-/// Whether it is in a closed file that nothing needs any more.
+/// Whether `place` is in a closed file that has since been removed.
 pub(crate) fn has_gone(files: &Files, place: Option<&Place>) -> bool {
     matches!(place, Some(Place::Sealed(segment)) if !files.has(segment.file))
 }
@@ -224,12 +224,12 @@ async fn read_place(
     let new = taken.batches.get_mut(count..).unwrap_or_default();
     let_go(new, bytes.len());
     if taken.next == before && !taken.is_full() {
-        // It may have been trimmed away meanwhile: what is not needed is not there.
+        // A rewrite omits batches below the log start offset, which may have advanced.
         bounds_for(log, taken.next)?;
         if files.version(file) == (version, false) {
             return Err(damaged(files, file, position, taken.next));
         }
-        // The file was written anew: the batch is there, elsewhere.
+        // The file was rewritten, so the batch has moved.
         taken.retries += 1;
         if taken.retries > RETRIES_MAX {
             return Err(if files.is_unsure(file) {
@@ -242,7 +242,7 @@ async fn read_place(
     Ok(())
 }
 
-/// The index of a closed file, and which content of the file it is of.
+/// Returns a closed file's version, which changes with each rewrite, and the matching index.
 pub(crate) async fn index_of(
     files: &Files,
     file: FileId,
@@ -265,8 +265,8 @@ fn moving(file: FileId) -> StoreError {
     StoreError::Unavailable(format!("{}: the file is being rewritten", path(file)))
 }
 
-/// Copies batches that are less than half of the `len` bytes that were read with them: as slices
-/// they would keep all of it, and whoever holds them counts their own bytes only.
+/// Copies the batches out of the `len`-byte read buffer if they use less than half of it. Slices
+/// would pin the whole buffer, while callers account only for the batches' own bytes.
 fn let_go(batches: &mut [Passed], len: usize) {
     fn read(passed: &mut Passed) -> Option<&mut Bytes> {
         match passed {
@@ -291,15 +291,15 @@ fn let_go(batches: &mut [Passed], len: usize) {
 
 /// The part of a file to read.
 enum Stretch {
-    /// From a position, so many bytes.
+    /// Read at this position, with this length.
     Read(u64, usize),
-    /// Nothing: the next batch is one too many.
+    /// Read nothing, because the next batch exceeds the size limit.
     TooMuch,
-    /// There is no such part.
+    /// The index has no usable extent.
     Missing,
 }
 
-/// The part of the file to read for what is wanted, up to what is better not read.
+/// Chooses the byte range to read. It ends where `pays` finds extents that can be sent unread.
 fn stretch(extents: &[Extent], taken: &Taken, pays: impl Fn(&[Extent]) -> bool) -> Stretch {
     let Some(first) = extents.first() else {
         return Stretch::Missing;
@@ -314,7 +314,7 @@ fn stretch(extents: &[Extent], taken: &Taken, pays: impl Fn(&[Extent]) -> bool) 
     for (at, extent) in extents.iter().enumerate().skip(1) {
         let far = extent.position.saturating_sub(end) > GAP_MAX;
         let own_with = own.saturating_add(extent.bytes.into());
-        // Of one large batch nothing is of use unless all of it fits.
+        // An extent this large is a single batch, which is useful only if all of it fits.
         let useless = u64::from(extent.span) > SPAN_MAX && own_with > wanted;
         let enough = end - first.position >= wanted;
         if far || useless || enough || extent.base >= taken.upto || pays(&extents[at..]) {
@@ -383,17 +383,17 @@ async fn find(
     Ok(None)
 }
 
-/// What one place says of the first batch with a timestamp.
+/// The result of a timestamp search in one [`Place`].
 enum Look {
-    /// This is what there is.
+    /// The search is finished, with or without a match.
     Found(Option<StoredBatch>),
-    /// It is none of those before this offset.
+    /// No match so far; continue from this offset.
     From(i64),
-    /// What was there is elsewhere by now.
+    /// A concurrent rewrite moved the data; retry.
     Moved,
 }
 
-/// Looks at one place; `patient`: one that moves may be looked at again.
+/// Searches one place for the timestamp. `patient` means that retries remain.
 async fn find_in(
     files: &Files,
     log: &Log,
@@ -455,7 +455,7 @@ async fn find_in(
     })
 }
 
-/// The first offset of the first whole batch of a closed log that begins behind `offset`.
+/// The base offset of the first intact batch that starts after `offset`, in closed files only.
 pub(crate) async fn behind(files: &Files, log: &Log, offset: i64) -> Option<i64> {
     let segments = log.index.read().sealed.clone();
     for segment in segments.at_offset(offset.saturating_add(1)) {
@@ -489,7 +489,7 @@ pub(crate) fn missing(log: &Log, offset: i64) -> StoreError {
 }
 
 fn damaged(files: &Files, file: FileId, position: u64, offset: i64) -> StoreError {
-    // Every reader of the place comes here: said once.
+    // Every read of this batch fails here, so log only once per file.
     if files.damaged(file) {
         tracing::error!(path = %path(file), position, offset, "a stored batch is corrupt");
     }

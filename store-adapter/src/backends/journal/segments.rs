@@ -1,24 +1,24 @@
-//! The closed files of one log, packed.
+//! A delta-encoded list of one log's [`Segment`]s, one per closed file.
 //!
 //! Every log has an entry for every file that it wrote to, so a shard may hold millions. Each is
-//! stored as its difference from the one before, in about 10 bytes instead of 64.
+//! stored as its difference from the previous one, in about 10 bytes instead of 64.
 
 use super::extents::Segment;
 use super::file::FileId;
 use crate::ids::{OwnerEpoch, ShardId};
 use crate::record::records::{get_varlong, put_varlong};
 
-/// Segments in a block. A lookup unpacks one block.
+/// Segments per block. A lookup decodes one block.
 const BLOCK_LEN: usize = 64;
 
-/// Segments in order of files and offsets.
+/// Segments, sorted by file and offset.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Segments(Vec<Block>);
 
 #[derive(Debug, Clone)]
 struct Block {
-    /// All but the last. For each: a bit for every field that differs from what the segment before
-    /// suggests, and the differences.
+    /// All segments but the last. Each is a bit mask of the fields that differ from the prediction
+    /// ([`successor`]), followed by the differences as varints.
     packed: Vec<u8>,
     last: Segment,
     len: usize,
@@ -65,7 +65,7 @@ fn segment(fields: Fields) -> Option<Segment> {
     })
 }
 
-/// The likeliest segment after this one: the next offset, in the next file.
+/// Predicts the next segment: it starts at the next offset, in the next file.
 fn successor(mut fields: Fields) -> Fields {
     let [_, _, _, seq, base, last, _, _] = &mut fields;
     (*seq, *base) = (seq.wrapping_add(1), last.wrapping_add(1));
@@ -166,7 +166,7 @@ impl Segments {
         files
     }
 
-    /// Unpacks all segments for a change.
+    /// Decodes all segments, applies `change`, and encodes them again.
     pub(crate) fn edit(&mut self, change: impl FnOnce(&mut Vec<Segment>)) {
         let mut all = self.iter().collect();
         change(&mut all);

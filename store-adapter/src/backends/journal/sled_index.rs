@@ -1,9 +1,10 @@
-//! The index in sled: one database, one tree, small values only.
+//! The local index, implemented on sled with one database, one tree and only small values.
 //!
-//! sled 0.34 does not survive power loss and panics on what it can't read, so every call is
-//! guarded: whatever goes wrong, the directory is set aside as `index.bad-<n>`, an empty one takes
-//! its place, and the journal is read instead. The only code that touches the index directory,
-//! which is local and no part of the volume. Calls block; open from a task, use from io tasks.
+//! sled 0.34 does not survive power loss and panics on corrupt data, so every call is guarded.
+//! After any error or panic, the database is renamed to `index.bad-<n>` and replaced with an empty
+//! one, and recovery scans the journal instead. Only this module accesses the index directory,
+//! which is local and not part of the volume. All calls except `open` block and belong in I/O
+//! tasks.
 
 use std::fs::{File, TryLockError};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -18,37 +19,37 @@ use super::index::{IndexChange, IndexError, IndexStore};
 use crate::backends::guard::dropped;
 use crate::runtime::{BoxFuture, Env};
 
-/// How long the lock of a process that is dying is waited for.
+/// How long to wait for an exiting process to release its lock.
 const LOCK_WAIT: Duration = Duration::from_secs(5);
 const LOCK_PAUSE: Duration = Duration::from_millis(50);
-/// Bytes that sled may cache.
+/// Size of sled's page cache.
 const CACHE_BYTES: u64 = 16 << 20;
-/// Directories that are set aside at most; the name of the last is used again.
+/// Maximum number of `index.bad-<n>` directories. At the limit, the last one is replaced.
 const ASIDE_MAX: u32 = 8;
 
-/// Why there is no database.
+/// Why the database failed to open.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Unopened {
-    /// Another process has it.
+    /// Another process has locked it.
     Busy,
-    /// Not even an empty one opens.
+    /// Even a new, empty database failed to open.
     Broken,
 }
 
 /// An index in a local directory.
 #[derive(Debug)]
 pub struct SledIndex {
-    /// Shards open at the same time, and only the first may take the lock file.
+    /// Serializes `open`: shards open concurrently, and only the first may take the lock file.
     opening: tokio::sync::Mutex<()>,
     env: Env,
     dir: PathBuf,
     open: Mutex<Option<Open>>,
 }
 
-/// What an open index holds.
+/// The state of an open index.
 #[derive(Debug)]
 struct Open {
-    /// `None` when not even an empty database opens.
+    /// `None` if even an empty database failed to open.
     db: Option<sled::Db>,
     /// Holds the lock of the directory.
     _lock: File,
@@ -60,7 +61,7 @@ impl Drop for Open {
     }
 }
 
-/// Closes a database, which writes: where that can't be done sled panics.
+/// Closes a database. sled writes on close and panics if that fails, so the panic is caught.
 fn close(db: Option<sled::Db>) {
     if !dropped(db) {
         tracing::warn!(
@@ -70,8 +71,8 @@ fn close(db: Option<sled::Db>) {
 }
 
 impl SledIndex {
-    /// The index in `dir`, which is made if it is missing. Opened with the first shard: see
-    /// [`IndexStore::open`].
+    /// An index in `dir`. [`IndexStore::open`] creates the directory if needed and opens the
+    /// database when the first shard opens.
     pub fn new(env: Env, dir: impl Into<PathBuf>) -> Self {
         Self {
             opening: tokio::sync::Mutex::default(),
@@ -81,8 +82,8 @@ impl SledIndex {
         }
     }
 
-    /// Opens it, waiting a few seconds for a lock that a dying process still has. A database that
-    /// sled can't open is set aside.
+    /// Opens the database unless it is already open, waiting up to [`LOCK_WAIT`] for its locks. A
+    /// database that sled cannot open is moved aside.
     async fn open_once(&self) -> Result<(), IndexError> {
         let _one_at_a_time = self.opening.lock().await;
         if self.open.lock().is_some() {
@@ -91,7 +92,7 @@ impl SledIndex {
         let until = self.env.clock.monotonic() + LOCK_WAIT;
         let lock = lock(&self.env, &self.dir, until).await?;
         let mut opened = open_on_thread(&self.env, &self.dir).await;
-        // A dying process may lose its two locks one after the other.
+        // An exiting process may release `index.lock` before sled's own lock.
         while matches!(opened, Err(Unopened::Busy)) && self.env.clock.monotonic() < until {
             self.env.clock.sleep(LOCK_PAUSE).await;
             opened = open_on_thread(&self.env, &self.dir).await;
@@ -106,7 +107,7 @@ impl SledIndex {
         Ok(())
     }
 
-    /// Runs `call`; on an error or a panic the database is set aside.
+    /// Runs `call`. After an error or panic, moves the database aside and opens an empty one.
     fn guarded<T>(
         &self,
         call: impl FnOnce(&sled::Db) -> Result<T, sled::Error>,
@@ -163,7 +164,7 @@ fn locked(dir: &Path) -> IndexError {
     IndexError(format!("{}: in use by another process", dir.display()))
 }
 
-/// Opens the database on a thread of its own: that may block for long, and may panic.
+/// Opens the database on its own thread, because that may block for a long time or panic.
 async fn open_on_thread(env: &Env, dir: &Path) -> Result<sled::Db, Unopened> {
     let (opened, outcome) = oneshot::channel();
     let path = dir.to_owned();
@@ -203,7 +204,7 @@ async fn lock(env: &Env, dir: &Path, until: Duration) -> Result<File, IndexError
     }
 }
 
-/// Opens the database; sets one aside that does not open, and tries once more.
+/// Opens the database. If that fails, moves it aside and retries once with an empty one.
 fn open_or_set_aside(dir: &Path) -> Result<sled::Db, Unopened> {
     for _ in 0..2 {
         let path = dir.join("index");
@@ -221,7 +222,7 @@ fn open_or_set_aside(dir: &Path) -> Result<sled::Db, Unopened> {
     Err(Unopened::Broken)
 }
 
-/// Whether sled found its own lock taken; it only says so in words.
+/// Whether sled's own lock is held. sled may report this only in the error message.
 fn is_busy(error: &std::io::Error) -> bool {
     error.kind() == std::io::ErrorKind::WouldBlock || error.to_string().contains("WouldBlock")
 }
@@ -240,7 +241,7 @@ fn set_aside(dir: &Path, why: &str) {
         Ok(())
     };
     let moved = moved.and_then(|()| std::fs::rename(dir.join("index"), &target));
-    // Not `target`, which every line of a JSON log has.
+    // The field cannot be named `target`, which every JSON log line already has.
     let aside = target.display();
     match moved {
         Ok(()) => tracing::error!(

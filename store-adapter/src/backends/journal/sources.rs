@@ -1,10 +1,9 @@
-//! The files that a shard's opening finds: which of them count, and how long each is.
+//! Reads a shard's journal files during recovery, and determines which count and how long each is.
 //!
-//! What is known of a file's length, best first: its seal, written by the owner that took over
-//! from the one that wrote it; what this process remembers of a file whose sync failed; the header
-//! of the next file of its epoch. The last file of an epoch that nobody sealed is read to its last
-//! whole round. A file that was written anew was whole when it got its name: its length is its
-//! size, whatever a seal of before says.
+//! A file's length comes from, in order of preference: its *seal*, the length recorded by the next
+//! owner; this process's record of a file whose fsync failed; the header of the next file of the
+//! same owner epoch. An epoch's unsealed last file is read up to its last complete group commit. A
+//! rewritten file was complete when it was renamed, so its size overrides any earlier seal.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,34 +21,33 @@ use super::volume_error;
 use crate::store::StoreError;
 use crate::volume::{Volume, VolumeError, VolumeFile};
 
-/// One file of the journal.
+/// A journal file found during recovery.
 #[derive(Debug)]
 pub(crate) struct Source {
-    /// Which.
+    /// The file's ID.
     pub(crate) id: FileId,
     volume: Arc<dyn Volume>,
-    /// Its size, taken before anything of it is read: a writer that is fenced and does not know it
-    /// may go on behind that.
+    /// The file's size before the first read. A fenced writer may still be appending past it.
     pub(crate) size: u64,
-    /// Its header; `None` when there is none that is right.
+    /// The header, or `None` if it is missing or invalid.
     pub(crate) header: Option<FileHeader>,
-    /// Its length as sealed, footer included.
+    /// The length recorded in the seal, including the footer.
     pub(crate) seal: Option<u64>,
-    /// Whether it has no seal though a later file of its epoch has one: it was away, or not
-    /// whole. What a fenced owner still begins comes behind all that is sealed.
+    /// Whether it has no seal although a later file of its epoch has one, so it was missing or
+    /// incomplete at the takeover. A fenced owner's new files sort after all sealed ones.
     was_away: bool,
-    /// Its data length, when the process or the next file knows it.
+    /// The data length, if this process or the next file's header recorded it.
     pub(crate) data_len: Option<u64>,
     /// Whether it is the last file of its epoch.
     pub(crate) last_of_epoch: bool,
-    /// Lsn of position 0 of the file behind it, in whatever epoch, if its header is right.
+    /// The first log sequence number (LSN) of the next file, of any epoch, if its header is valid.
     next_lsn: Option<u64>,
-    /// Whether its header is damaged, and `header` is what it must have been.
+    /// Whether the stored header is corrupt and `header` was reconstructed.
     mended: bool,
 }
 
-/// Opens `ids` (in order), reads their headers and works out what is known of their lengths.
-/// Files that vanish meanwhile are left out: only dead ones are removed.
+/// Opens the sorted `ids`, reads their headers and collects their known lengths. Skips files that
+/// are deleted meanwhile, because only obsolete files are ever deleted.
 pub(crate) async fn open_sources(
     volume: &Arc<dyn Volume>,
     ids: &[FileId],
@@ -102,10 +100,10 @@ pub(crate) async fn open_sources(
     Ok(sources)
 }
 
-/// What the damaged header of the last file of an epoch must have been, if everything that it says
-/// is known otherwise: the file begins with a checkpoint, whose frames are valid in this file only,
-/// so it was written in rounds; and the end of the file before it needs no other witness. Lsns only
-/// have to be behind those of the files and logs before.
+/// Reconstructs the corrupt header of an epoch's last file, if no information is lost. The file
+/// must start with a checkpoint, whose frames are valid only in this file and show that it is not a
+/// rewrite. The previous file's end must be known without this header. The first LSN only has to
+/// follow those of earlier files and logs.
 async fn mended_header(
     before: &[Source],
     source: &Source,
@@ -168,7 +166,7 @@ async fn open_source(
     })
 }
 
-/// The refusal of a file that a newer version wrote.
+/// The error for a file in a newer format than this version supports.
 pub(crate) fn newer(id: FileId, version: u32) -> StoreError {
     let ours = super::file::FORMAT_VERSION;
     StoreError::Offline(format!(
@@ -178,28 +176,28 @@ pub(crate) fn newer(id: FileId, version: u32) -> StoreError {
 }
 
 impl Source {
-    /// Whether nothing was ever durable in it: it was made, and not used.
+    /// Whether the file was created but never held durable data.
     pub(crate) fn is_unused(&self) -> bool {
         let bare = self.header.is_none() && self.seal.unwrap_or(0) == 0;
         bare && (self.last_of_epoch || self.data_len == Some(0) || self.size == 0)
     }
 
-    /// Whether it counts though a later owner has opened the shard.
+    /// Whether the file is part of the journal even though a later owner has opened the shard.
     pub(crate) fn is_inherited(&self) -> bool {
         self.seal.is_some() || self.was_away
     }
 
-    /// Whether the file is gone by now. The process before this one may still be removing files
-    /// that nothing needs.
+    /// Whether the file has been deleted. The previous process may still be deleting obsolete
+    /// files.
     pub(crate) async fn has_vanished(&self) -> bool {
         let opened = self.volume.open(&path(self.id)).await;
         opened.is_err_and(|error| error.is_not_found())
     }
 
-    /// Refuses a file whose header is damaged though it was used. A header and the checkpoints
-    /// behind it are durable before anything else is written, so a round behind the checkpoints
-    /// proves that there was a header. Which logs lie in it is not known: the shard stays closed
-    /// and the file as it is.
+    /// Fails if the header is corrupt although the file was used. The header and initial
+    /// checkpoints are durable before any other write, so a later group commit proves that a header
+    /// existed. The affected logs are unknown, so the shard stays offline and the file is left
+    /// unchanged.
     pub(crate) async fn refuse_damaged_header(&self) -> Result<(), StoreError> {
         if self.header.is_some() || self.size <= FILE_HEADER_LEN as u64 {
             return Ok(());
@@ -221,7 +219,7 @@ impl Source {
         })
     }
 
-    /// Where reading stops, and whether the data ends just there.
+    /// The position at which to stop reading, and whether the data is known to end exactly there.
     fn limit(&self) -> (u64, bool) {
         match self.exact_len() {
             Some(len) => (len, true),
@@ -229,21 +227,21 @@ impl Source {
         }
     }
 
-    /// Opens it. Not kept open: there may be more files than handles.
+    /// Opens the file. Handles are not kept, because there may be more files than descriptors.
     async fn open(&self) -> Result<Arc<dyn VolumeFile>, StoreError> {
         let file = self.volume.open(&path(self.id)).await;
         file.map_err(|error| volume_error(&error))
     }
 
-    /// A scanner of `file`, which is this one, from the first frame.
+    /// A scanner that starts at the first frame. `file` must be this source's file.
     fn scanner<'a>(&self, file: &'a dyn VolumeFile) -> Scanner<'a> {
         let (limit, exact) = self.limit();
         let unsynced = self.header.is_some_and(|header| header.unsynced);
         Scanner::new(file, self.id.seed(), limit, exact).unsynced(unsynced)
     }
 
-    /// Its length, if that is known without reading on. The seal comes first: the header of a next
-    /// file may be of a writer that was fenced when it wrote it.
+    /// The length, if it is known without a scan. The seal takes precedence, because the next
+    /// file's header may have been written by an owner that was already fenced.
     fn exact_len(&self) -> Option<u64> {
         if self.is_rewritten() {
             return Some(self.size);
@@ -251,17 +249,17 @@ impl Source {
         self.seal.or(self.data_len)
     }
 
-    /// Whether it was written anew without what nobody needs.
+    /// Whether the file was rewritten to drop obsolete data.
     pub(crate) fn is_rewritten(&self) -> bool {
         self.header.is_some_and(|header| header.rewritten.is_some())
     }
 
-    /// Whether its header is damaged, and [`Source::header`] is what it must have been.
+    /// Whether the stored header is corrupt and [`Source::header`] was reconstructed.
     pub(crate) fn is_mended(&self) -> bool {
         self.mended
     }
 
-    /// Whether it has the round that ends with `anchor`.
+    /// Whether the file contains the group commit that ends with `anchor`.
     pub(crate) async fn holds(&self, anchor: Anchor) -> Result<bool, StoreError> {
         self.holds_in(&*self.open().await?, anchor).await
     }
@@ -273,7 +271,7 @@ impl Source {
         anchor.holds(file).await.map_err(|e| volume_error(&e))
     }
 
-    /// Whether its end is known without the header of the file behind it.
+    /// Whether the file's end is known without the next file's header.
     async fn end_is_known(&self) -> Result<bool, StoreError> {
         if self.exact_len().is_some() {
             return Ok(true);
@@ -282,20 +280,20 @@ impl Source {
         Ok(self.header.is_some() && self.footer(&*file).await?.is_some())
     }
 
-    /// Where the file ends, footer included, as far as that is known.
+    /// The best known end of the file, including the footer.
     fn file_end(&self) -> u64 {
         self.seal
             .filter(|_| !self.is_rewritten())
             .unwrap_or(self.size)
     }
 
-    /// Its data length, where the process or the next file knows it and nothing else does.
+    /// `data_len`, unless a seal or a rewrite overrides it.
     fn data_len_only(&self) -> Option<u64> {
         self.data_len
             .filter(|_| self.seal.is_none() && !self.is_rewritten())
     }
 
-    /// Whether the file begins with a whole checkpoint: its owner had finished opening.
+    /// Whether the file starts with a complete checkpoint, so its owner had finished recovery.
     pub(crate) async fn has_checkpoint(&self) -> Result<bool, StoreError> {
         if self.header.is_none() {
             return Ok(false);
@@ -304,7 +302,7 @@ impl Source {
         Ok(self.checkpoint(&*file).await?.is_some())
     }
 
-    /// The first whole one of the checkpoints with which `file`, which is this one, begins.
+    /// The first intact one of the checkpoints at the start of `file`.
     async fn checkpoint(&self, file: &dyn VolumeFile) -> Result<Option<FoundRound>, StoreError> {
         let mut scanner = self.scanner(file);
         for _ in 0..CHECKPOINTS {
@@ -318,8 +316,7 @@ impl Source {
         Ok(None)
     }
 
-    /// Whether `file`, which is this one, begins with batches and not with a checkpoint: it was
-    /// written anew.
+    /// Whether `file` starts with batches instead of a checkpoint, as only a rewritten file does.
     async fn begins_with_batches(&self, file: &dyn VolumeFile) -> Result<bool, StoreError> {
         let mut scanner = Scanner::new(file, self.id.seed(), self.size, false);
         let step = scanner.next().await;
@@ -333,7 +330,7 @@ impl Source {
         Ok(round.damaged_at.is_none() && first.is_some_and(begins))
     }
 
-    /// What its footer says, if it has one that is right and agrees with what is known.
+    /// The footer's contents and position, if it is valid and consistent with the known length.
     async fn footer(
         &self,
         file: &dyn VolumeFile,
@@ -355,7 +352,7 @@ impl Source {
     }
 }
 
-/// Reads what one file holds, into `replay` if the catalogue comes from it.
+/// Reads one file's index. With `replay`, also replays the file into the shard's table of logs.
 pub(crate) async fn read_source(
     source: &Source,
     replay: Option<&mut Replay>,
@@ -423,15 +420,15 @@ pub(crate) async fn read_source(
     Ok(read)
 }
 
-/// Finds the batches of a closed file whose header is damaged. Frames are valid at one position of
-/// one file by its name, so none is taken for another; what the header says of the file's length
-/// and place, the files around it know. A batch that is not found shows as a hole in its log.
+/// Indexes a closed file whose header is corrupt. A frame's checksum depends on its file's name and
+/// its position, so no frame is misattributed. The neighboring files supply the length and LSN. Any
+/// batch that is not found appears as a gap in its log.
 async fn read_without_header(source: &Source, read: &mut Read) -> Result<(), StoreError> {
     let Some(end_lsn) = source.next_lsn else {
         return Ok(());
     };
     let file = source.open().await?;
-    // What is known of its length is from before then.
+    // If the file was rewritten, its recorded lengths are out of date.
     let anew = source.begins_with_batches(&*file).await?;
     let end = source.seal.filter(|seal| !anew && *seal <= source.size);
     let end = end.unwrap_or(source.size);

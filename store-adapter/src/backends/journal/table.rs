@@ -1,6 +1,7 @@
-//! The catalogue of a shard as values: which logs there are, where they start and end, who holds
-//! them. Pure: the writer stages changes here and takes them over once they are durable, and
-//! recovery replays rounds into it.
+//! A shard's table of logs (its *catalogue*): each log's name, offsets and leader epoch.
+//!
+//! This module does no I/O. The writer stages changes here and applies them once they are durable,
+//! and recovery rebuilds the table by replaying group commits.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry as MapEntry;
@@ -12,28 +13,28 @@ use super::scan::FoundRound;
 use crate::ids::{LeaderEpoch, LogId};
 use crate::store::{Append, Bounds, StoreError};
 
-/// One log.
+/// The state of one log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Entry {
     /// The topic's name.
     pub(crate) name: Arc<str>,
-    /// Lsn of the frame that created it.
+    /// The log sequence number (LSN) of the frame that created the log.
     pub(crate) birth: u64,
-    /// Start and end.
+    /// The log start and end offsets.
     pub(crate) bounds: Bounds,
-    /// The epoch that holds it.
+    /// The leader epoch that may write to the log.
     pub(crate) epoch: Option<LeaderEpoch>,
-    /// The epoch of its last batch.
+    /// The leader epoch of the last batch.
     pub(crate) last_epoch: Option<LeaderEpoch>,
-    /// Why it can't be served.
+    /// The error that keeps the log offline, if any.
     pub(crate) damaged: Option<StoreError>,
-    /// Whether that is a hole and nothing else. Each opening finds it anew, so it is not written
-    /// down: the log is whole when its file is back.
+    /// Whether the only corruption is missing batches. Every recovery detects that again, so it is
+    /// not persisted, and restoring the missing file repairs the log.
     pub(crate) only_hole: bool,
 }
 
 impl Entry {
-    /// A log that begins.
+    /// A new, empty log.
     pub(crate) fn new(name: Arc<str>, birth: u64) -> Self {
         Self {
             name,
@@ -46,7 +47,7 @@ impl Entry {
         }
     }
 
-    /// Whether `epoch` may write.
+    /// Fails if the log is corrupt or `epoch` is not its current leader epoch.
     pub(crate) fn check_epoch(&self, epoch: LeaderEpoch) -> Result<(), StoreError> {
         if let Some(error) = &self.damaged {
             return Err(error.clone());
@@ -58,7 +59,7 @@ impl Entry {
         }
     }
 
-    /// Takes an append in, or refuses it and changes nothing.
+    /// Validates an append and advances the end offset. Changes nothing on error.
     pub(crate) fn append(&mut self, append: &Append, max: usize) -> Result<(), StoreError> {
         self.check_epoch(append.epoch)?;
         if append.batch.total_len() > max {
@@ -79,7 +80,7 @@ impl Entry {
         Ok(())
     }
 
-    /// Moves the start, or refuses that and changes nothing.
+    /// Advances the log start offset. Changes nothing on error.
     pub(crate) fn trim(&mut self, epoch: LeaderEpoch, start: i64) -> Result<(), StoreError> {
         self.check_epoch(epoch)?;
         let bounds = self.bounds;
@@ -97,28 +98,29 @@ impl Entry {
 /// The logs of a shard.
 pub(crate) type Table = BTreeMap<LogId, Entry>;
 
-/// What the changes held for a log.
+/// An undo record: a log's previous value in [`Staged`].
 #[derive(Debug)]
 enum Before {
-    /// Nothing: the table counted.
+    /// The log had no staged change.
     Unchanged,
-    /// An entry with these; a group changes nothing else of one. Each append of a round comes by
-    /// here, so nothing is cloned.
+    /// The staged bounds, epoch and last epoch, which are the only fields that change in place.
+    /// Every append takes this path, so it avoids cloning the entry.
     Held(Bounds, Option<LeaderEpoch>, Option<LeaderEpoch>),
-    /// This, or a deletion.
+    /// The whole staged entry, or `None` for a staged deletion.
     Changed(Option<Entry>),
 }
 
-/// Changes that are not durable yet, over a table.
+/// An overlay of changes to a [`Table`] that are not durable yet. Changes are staged in *groups*,
+/// each of which is kept or undone as a whole.
 #[derive(Debug, Default)]
 pub(crate) struct Staged {
     changed: BTreeMap<LogId, Option<Entry>>,
-    /// What `changed` held before the group that is being staged touched it.
+    /// The undo log for the current group.
     undo: Vec<(LogId, Before)>,
 }
 
 impl Staged {
-    /// The log as the staged changes leave it.
+    /// The log's entry with the staged changes applied.
     pub(crate) fn get<'a>(&'a self, table: &'a Table, log: LogId) -> Option<&'a Entry> {
         match self.changed.get(&log) {
             Some(changed) => changed.as_ref(),
@@ -126,7 +128,8 @@ impl Staged {
         }
     }
 
-    /// Bounds and epochs of the log, to be changed; [`Staged::undo_group`] takes the change back.
+    /// Returns the log's staged entry. Change only its bounds and epochs, because
+    /// [`Staged::undo_group`] restores only those.
     pub(crate) fn change(&mut self, table: &Table, log: LogId) -> Result<&mut Entry, StoreError> {
         let (changed, before) = match self.changed.entry(log) {
             MapEntry::Occupied(held) => {
@@ -151,12 +154,12 @@ impl Staged {
         self.undo.push((log, before));
     }
 
-    /// The group that was staged last is whole.
+    /// Accepts the current group of changes.
     pub(crate) fn keep_group(&mut self) {
         self.undo.clear();
     }
 
-    /// The group that was staged last is refused: as if it had not been.
+    /// Rolls back the current group of changes.
     pub(crate) fn undo_group(&mut self) {
         while let Some((log, before)) = self.undo.pop() {
             match before {
@@ -176,14 +179,14 @@ impl Staged {
         }
     }
 
-    /// Sets the birth of a staged log, known once its frame has a place.
+    /// Sets a new log's creation LSN, which is known only once its frame has a position.
     pub(crate) fn set_birth(&mut self, log: LogId, lsn: u64) {
         if let Some(Some(entry)) = self.changed.get_mut(&log) {
             entry.birth = lsn;
         }
     }
 
-    /// The logs that changed, with their end: what a commit frame lists.
+    /// The changed logs and their end offsets, as listed in the commit frame.
     pub(crate) fn ends(&self) -> Vec<(LogId, i64)> {
         let ends = self.changed.iter();
         ends.filter_map(|(log, entry)| Some((*log, entry.as_ref()?.bounds.end)))
@@ -195,26 +198,27 @@ impl Staged {
         self.changed.keys()
     }
 
-    /// The changes, in order of the logs; `None` where a log was deleted.
+    /// The changes, sorted by log. `None` marks a deleted log.
     pub(crate) fn into_changes(self) -> BTreeMap<LogId, Option<Entry>> {
         self.changed
     }
 }
 
-/// Replays rounds. What does not fit together damages the logs concerned, and only those.
+/// Rebuilds the table from group commits. An inconsistency marks only the affected logs as corrupt.
 #[derive(Debug)]
 pub(crate) struct Replay {
-    /// The catalogue so far.
+    /// The table as replayed so far.
     pub(crate) table: Table,
-    /// Logs of which the last batches may be lost, with where.
+    /// Logs whose last batches may be lost, with the error to report unless a later frame confirms
+    /// their end offset.
     suspects: BTreeMap<LogId, StoreError>,
-    /// Parts of a checkpoint that is not whole yet.
+    /// The entries read so far from a checkpoint that spans several frames.
     parts: Vec<CatalogueEntry>,
     parts_seen: i64,
 }
 
 impl Replay {
-    /// Nothing replayed yet.
+    /// Starts with an empty table.
     pub(crate) fn new() -> Self {
         Self {
             table: Table::new(),
@@ -224,7 +228,7 @@ impl Replay {
         }
     }
 
-    /// Takes `round` of the file at `path` in; `lsn` is that of the file's position 0.
+    /// Applies a group commit from the file at `path`. `lsn` is the LSN of the file's position 0.
     pub(crate) fn round(&mut self, round: &FoundRound, path: &str, lsn: u64) {
         for found in &round.frames {
             let at = lsn.saturating_add(found.position);
@@ -254,7 +258,7 @@ impl Replay {
         }
     }
 
-    /// The catalogue, with the logs that may have lost something marked as damaged.
+    /// Returns the table, with the logs that may have lost batches marked as corrupt.
     pub(crate) fn finish(mut self) -> Table {
         for (log, error) in self.suspects {
             if let Some(entry) = self.table.get_mut(&log) {
@@ -312,7 +316,7 @@ impl Replay {
             self.parts.clear();
             self.parts_seen = 0;
         } else if frame.base != self.parts_seen {
-            // A part before it is lost: a catalogue without it would lack logs.
+            // An earlier frame of this checkpoint is lost, so the table would be missing logs.
             self.parts_seen = 0;
             return;
         }
@@ -348,7 +352,7 @@ fn corrupt(path: &str, why: &str) -> StoreError {
     }
 }
 
-/// The entry that a catalogue has.
+/// Converts an entry from its stored form.
 pub(crate) fn from_catalogue(part: CatalogueEntry) -> Entry {
     Entry {
         name: Arc::from(part.name),
@@ -369,7 +373,7 @@ pub(crate) fn from_catalogue(part: CatalogueEntry) -> Entry {
     }
 }
 
-/// The catalogue's form of `entry`.
+/// Converts an entry to its stored form.
 pub(crate) fn to_catalogue(log: LogId, entry: &Entry) -> CatalogueEntry {
     CatalogueEntry {
         log,

@@ -1,7 +1,7 @@
-//! One pass through the files in which many logs have something that is wanted. Asked log by log,
-//! each batch would be a read of its own, and the index of each file be read once for each log.
+//! Reads many logs in one sequential pass over their journal files. Reading log by log would cost
+//! one read per batch, and load each file's index once per log.
 //!
-//! Nothing that fails is told: what is missing in the end is asked for log by log, which says why.
+//! Errors are not returned. The caller reads any missing batches log by log, which reports them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,19 +20,19 @@ use crate::runtime::Env;
 use crate::store::{LogBatches, StoredBatch};
 use crate::volume::VolumeError;
 
-/// Rounds that may be read ahead of whoever takes them.
+/// Number of group commits that may be buffered for the receiver.
 const AHEAD: usize = 4;
-/// Logs that want something of a file for which it is read whole.
+/// [`Demand::is_of_many`] reads a whole file if at least this many logs need it.
 const LOGS_MIN: usize = 16;
-/// The most bytes that [`Demand::is_dense`] lets be read for each wanted byte.
+/// [`Demand::is_dense`] reads a whole file if that costs at most this many bytes per needed byte.
 const READ_PER_WANTED_MAX: u64 = 4;
 
-/// What all logs together want of one file.
+/// How much of one file the requested logs need in total.
 #[derive(Debug, Default)]
 pub(crate) struct Demand {
     logs: usize,
     bytes: u64,
-    /// The file's length. For the active file, the end of what is wanted.
+    /// The file's length. For the active file, the end of the needed data.
     len: u64,
 }
 
@@ -46,19 +46,19 @@ impl Demand {
     }
 }
 
-/// A file, the bytes that one log has in it, and where they end if it is the active file.
+/// A file, one log's byte count in it, and the end position of those bytes (0 in a closed file).
 type Part = (FileId, u64, u64);
 
-/// What is wanted of one log.
+/// The offset range still to be read from one log.
 #[derive(Debug)]
 struct Wanted {
-    /// The offset that the next batch holds.
+    /// The offset that the next batch must contain.
     next: i64,
-    /// Behind the last one.
+    /// The end offset, exclusive.
     upto: i64,
 }
 
-/// What is wanted, and where.
+/// The offset ranges to read, and the files to scan for them.
 #[derive(Debug)]
 struct Plan {
     logs: BTreeMap<LogId, Wanted>,
@@ -66,8 +66,8 @@ struct Plan {
 }
 
 impl Plan {
-    /// What of `logs` is durable by now, from an offset on, up to the first file that is not worth
-    /// reading whole.
+    /// Plans to read the durable batches of each log, from its given offset up to its first file
+    /// that is not worth reading whole.
     fn new(
         files: &Files,
         logs: impl Iterator<Item = (Arc<Log>, i64)>,
@@ -102,7 +102,7 @@ impl Plan {
         plan
     }
 
-    /// The batch of an append, if it is the next one of its log.
+    /// Returns the frame's batch if it is the next one needed for its log.
     fn take(&mut self, found: &Found) -> Option<(LogId, StoredBatch)> {
         let frame = found.frame;
         let wanted = self.logs.get_mut(&frame.log)?;
@@ -115,7 +115,7 @@ impl Plan {
     }
 }
 
-/// What is wanted of a log, and the files that have it.
+/// Returns a log's offset range to read, and the files that hold it.
 fn wanted(log: &Log, next: i64) -> (LogId, Wanted, Vec<Part>) {
     let upto = log.bounds.borrow().end;
     let index = log.index.read();
@@ -129,7 +129,8 @@ fn wanted(log: &Log, next: i64) -> (LogId, Wanted, Vec<Part>) {
     (log.id, Wanted { next, upto }, files)
 }
 
-/// The batch in an append frame, which also answers for offsets before it that are gone.
+/// The batch in an append frame. The frame may also cover earlier offsets that compaction removed,
+/// so the base offset comes from the batch.
 fn batch(found: &Found) -> Option<StoredBatch> {
     let bytes = found.payload.clone();
     if bytes.len() != found.frame.payload_len as usize {
@@ -143,8 +144,8 @@ fn batch(found: &Found) -> Option<StoredBatch> {
     })
 }
 
-/// Begins to read what of `logs` is durable by now, from an offset on. `None` where a read for each
-/// log costs no more.
+/// Starts a task that reads the durable batches of each log from its given offset. Returns `None`
+/// if `is_worth` selects no file, so that reading log by log is just as cheap.
 pub(crate) fn start(
     env: &Env,
     files: &Arc<Files>,
@@ -158,12 +159,12 @@ pub(crate) fn start(
     }
     let (batches, receiver) = mpsc::channel(AHEAD);
     let task = run(Arc::clone(files), plan, batches);
-    // Ends with what is wanted, or with who wants it.
+    // The task ends when the plan is done or the receiver is dropped.
     drop(env.runtime.spawn_io("journal-through", Box::pin(task)));
     Some(receiver)
 }
 
-/// Sends what is wanted, in order of each log, until it is done or nobody takes it.
+/// Sends the planned batches, in offset order per log, until done or the receiver is dropped.
 async fn run(files: Arc<Files>, mut plan: Plan, batches: mpsc::Sender<LogBatches>) {
     for file in plan.files.clone() {
         match read(&files, file, &mut plan, &batches).await {
@@ -177,7 +178,7 @@ async fn run(files: Arc<Files>, mut plan: Plan, batches: mpsc::Sender<LogBatches
     }
 }
 
-/// Reads one file; false when nobody takes what it holds.
+/// Scans one file. Returns false if the receiver was dropped.
 async fn read(
     files: &Files,
     id: FileId,

@@ -1,8 +1,8 @@
-//! Goes through what is needed of closed files, and reads each byte about once.
+//! Reads the live data of closed files for a rewrite, reading each byte about once.
 //!
-//! The extents of logs that were written side by side overlap: log by log, a file of fifty such
-//! logs would be read fifty times. So a few MiB are read, a *window*, and its extents are handed
-//! out log by log: what is written of them lies closer together than it did.
+//! The extents of concurrently written logs overlap, so reading log by log would read a file with
+//! fifty such logs fifty times. Instead, this module reads a few MiB (a *window*) and returns its
+//! extents grouped by log, which also improves the locality of the rewritten file.
 
 use std::ops::Range;
 
@@ -14,20 +14,20 @@ use super::file::FileId;
 use super::files::Files;
 use crate::volume::VolumeError;
 
-/// Bytes after which a window takes no further extent.
+/// A window takes no more extents once it has this many bytes.
 const WINDOW_BYTES: u64 = 4 << 20;
-/// Bytes that nobody needs between two extents that are read along with them.
+/// Two extents share a read if the gap between them is at most this many bytes.
 const GAP_MAX: u64 = 16 << 10;
 
-/// Some extents with their bytes, in order of logs and offsets.
+/// Extents with their data, sorted by log and offset.
 #[derive(Debug)]
 pub(super) struct Window<'a> {
     pub(super) extents: Vec<(&'a Needed, &'a Extent, Bytes)>,
-    /// Bytes that were read for them.
+    /// Bytes read from files for this window.
     pub(super) read: u64,
 }
 
-/// The extents that are still to be read, in order of files and positions.
+/// The extents still to be read, sorted by file and position.
 #[derive(Debug)]
 pub(super) struct Windows<'a>(std::vec::IntoIter<(&'a Needed, &'a Extent)>);
 
@@ -39,7 +39,7 @@ impl<'a> Windows<'a> {
         Self(extents.into_iter())
     }
 
-    /// Reads the next one. Of an extent in which its file ends there are fewer bytes.
+    /// Reads the next window. An extent's data is short if the file ends inside it.
     pub(super) async fn next(&mut self, files: &Files) -> Result<Option<Window<'a>>, VolumeError> {
         let size = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
         let (mut extents, mut read) = (Vec::new(), 0);
@@ -59,7 +59,7 @@ impl<'a> Windows<'a> {
         Ok((!extents.is_empty()).then_some(Window { extents, read }))
     }
 
-    /// The next read, of about `bytes` at most, and how many extents lie in it.
+    /// Plans the next read, of up to about `bytes`. Returns its file, range and number of extents.
     fn part(&self, bytes: u64) -> Option<(FileId, Range<u64>, usize)> {
         let ((first, extent), rest) = self.0.as_slice().split_first()?;
         let mut part = extent.position..extent.end();
