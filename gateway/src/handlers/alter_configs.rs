@@ -1,7 +1,7 @@
-//! AlterConfigs (key 33), versions 0 to 2: the configs of a resource are what the request says, and
-//! no others. Deprecated by Kafka for IncrementalAlterConfigs.
+//! AlterConfigs (key 33), versions 0 to 2: replaces all configs of a resource. Kafka deprecates it
+//! in favor of IncrementalAlterConfigs.
 //!
-//! What is stored is in effect before the response is sent.
+//! The new configs take effect before the response is sent.
 
 use std::sync::Arc;
 

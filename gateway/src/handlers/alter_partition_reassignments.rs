@@ -1,8 +1,8 @@
 //! AlterPartitionReassignments (key 45), versions 0 and 1.
 //!
-//! A single partition cannot be moved. Replicas that include its leader are granted and change
-//! nothing, and anything else is rejected with 39. Nothing is under way that could be canceled
-//! (85).
+//! A single partition cannot be moved. A valid replica list that includes its leader is accepted
+//! and changes nothing; any other gets `INVALID_REPLICA_ASSIGNMENT (39)`. A cancellation always
+//! gets `NO_REASSIGNMENT_IN_PROGRESS (85)`.
 
 use std::sync::Arc;
 

@@ -1,9 +1,9 @@
 //! ApiVersions (key 18), v0-v4.
 //!
-//! The answer comes from the handler list and the feature table. v3+ carry the client's software
-//! name and version, which are kept for the connection; a name outside Kafka's pattern is 42 with
-//! no keys, and the connection stays usable. v0-v3 leave out supported features that start at
-//! level 0 (KAFKA-17492). The response header is v0 in every version.
+//! The response is built from the handler list and the feature table. From v3 the request has the
+//! client's software name and version, which are kept for the connection. A value outside Kafka's
+//! pattern gets `INVALID_REQUEST (42)` with no API keys, and the connection stays usable. v0 to v3
+//! omit supported features that start at level 0 (KAFKA-17492). The response header is always v0.
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::api_versions_response::{
@@ -15,7 +15,7 @@ use kafka_protocol::protocol::StrBytes;
 use crate::protocol::api::{ApiInfo, RequestContext, api_table};
 use crate::protocol::features::Features;
 
-/// Answers the request and keeps the client's software name for the connection.
+/// Builds the response, and records the client's software name for the connection.
 pub fn answer(
     context: &RequestContext,
     request: &ApiVersionsRequest,
@@ -28,7 +28,7 @@ pub fn answer(
             return ApiVersionsResponse::default()
                 .with_error_code(ResponseError::InvalidRequest.code());
         }
-        // A client may ask again; the first name stays. The copies let the frame go.
+        // The first request's values are kept, as copies so that its buffer can be freed.
         context.connection.software.get_or_init(|| {
             let copy = |s: &StrBytes| StrBytes::from_string(s.as_str().to_owned());
             (copy(name), copy(version))
@@ -39,7 +39,7 @@ pub fn answer(
     with_features(response, context.version, features)
 }
 
-/// The answer to a version that is not served (KIP-511): only this api, encoded as v0.
+/// The response to an unsupported version (KIP-511). It lists only this API, and is encoded as v0.
 pub fn step_down() -> ApiVersionsResponse {
     let own = ApiKey::ApiVersions as i16;
     let rows = api_table().into_iter().filter(|api| api.key == own);

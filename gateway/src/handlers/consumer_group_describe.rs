@@ -1,8 +1,8 @@
-//! ConsumerGroupDescribe (key 69), versions 0 and 1. v1 member types.
+//! ConsumerGroupDescribe (key 69), versions 0 and 1. v1 adds member types.
 //!
-//! A classic group is not found, and clients then send DescribeGroups.
+//! A classic group gets `GROUP_ID_NOT_FOUND (69)`, and clients then fall back to DescribeGroups.
 //!
-//! Difference from Kafka: a group that is named twice is answered once.
+//! Difference from Kafka: a duplicate group gets only one result.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -89,7 +89,7 @@ fn member(broker: &Broker, member: &Member) -> kp::Member {
         .with_member_type((!member.is_classic()).into())
 }
 
-/// Without deleted topics.
+/// Converts an assignment to its wire format, omitting deleted topics.
 fn assignment(broker: &Broker, partitions: impl Iterator<Item = Partition>) -> kp::Assignment {
     let topics = by_topic(partitions)
         .into_iter()

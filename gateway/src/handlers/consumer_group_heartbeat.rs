@@ -1,7 +1,7 @@
-//! ConsumerGroupHeartbeat (key 68), versions 0 and 1. v1 regexes, and member ids that the client
-//! makes.
+//! ConsumerGroupHeartbeat (key 68), versions 0 and 1. v1 adds regex subscriptions and
+//! client-generated member IDs.
 //!
-//! The response is sent once the state that it reveals is durable.
+//! The response is sent once the epoch and assignment in it are durable (INV-G3).
 
 use std::sync::Arc;
 
@@ -46,7 +46,8 @@ pub(crate) async fn handle(
     Staged::Later(Box::pin(async move {
         let mut outcome = pending.durable().await;
         if outcome.is_ok() && beat.assignment.is_some() {
-            // Nothing may have been written, and a replaced coordinator has an old assignment.
+            // A heartbeat that wrote nothing has not checked ownership of the slot, and a replaced
+            // coordinator would return a stale assignment.
             outcome = broker.confirm_coordinator(&group).await;
         }
         response(
@@ -141,8 +142,8 @@ fn heartbeat(
     Ok(it)
 }
 
-/// The topics that match and that the client may describe. That can take long, so it runs on a
-/// thread of its own.
+/// Finds the topics that match the regex and that the client may describe. Matching can be slow, so
+/// it runs on a separate thread.
 async fn resolve(
     broker: &Arc<Broker>,
     context: &RequestContext,

@@ -1,7 +1,8 @@
-//! CreatePartitions (key 37), versions 0 to 3: a topic grows to a number of partitions.
+//! CreatePartitions (key 37), versions 0 to 3: increases a topic's partition count.
 //!
-//! Answered when the new partitions are durable and served. A manual assignment can name only this
-//! broker, and virtual ones beside it. A name that is there twice is answered once, with 42.
+//! The response is sent once the new partitions are durable and served. A manual assignment must
+//! name live or virtual brokers, but does not affect placement. A duplicate topic gets one result,
+//! `INVALID_REQUEST (42)`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -63,7 +64,7 @@ async fn grow(
         let message = "This server does not host this topic-partition.".to_owned();
         (ResponseError::UnknownTopicOrPartition, message)
     })?;
-    // What is not even a count is refused like one that is too low.
+    // A negative count is rejected like any count that is too low.
     let total = u32::try_from(asked.count).unwrap_or(0);
     let refuse = |error| (error_code::topic(&error), error.to_string());
     broker

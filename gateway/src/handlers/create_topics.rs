@@ -1,8 +1,8 @@
-//! CreateTopics (key 19), versions 2 to 7. v4 defaults by -1; v5 configs in the answer; v7 ids.
+//! CreateTopics (key 19), versions 2 to 7. From v4, -1 selects the defaults. v5 returns the topic's
+//! configs, and v7 its ID. A duplicate name gets one result, `INVALID_REQUEST (42)`.
 //!
-//! Differences from Kafka: any replication factor is accepted, and the answer reports the one
-//! replica that there is (or `virtual.replicas`). The configs of more than 64 topics are not
-//! returned. A name that is there twice is answered once, with 42.
+//! Differences from Kafka: any replication factor is accepted, and the response reports 1 (or
+//! `virtual.replicas`). Configs are not returned for a request with more than 64 topics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::broker::{Broker, NewTopic, TopicError};
 use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
-/// Requests of more topics have no configs in their answers, which would be many times as large.
+/// Above this many topics, the response omits configs, which would make it many times larger.
 const DESCRIBED_MAX: usize = 64;
 
 pub(crate) fn handle(
@@ -119,7 +119,7 @@ fn config((name, value, source): (&'static str, String, i8)) -> CreatableTopicCo
     config
 }
 
-/// Configs by name; each needs a value, and of a name that is there twice the last one counts.
+/// The configs by name. Null values are rejected; for a duplicate name, the last value wins.
 fn configs(asked: &CreatableTopic) -> Result<BTreeMap<String, String>, Refusal> {
     let mut configs = BTreeMap::new();
     let mut without = Vec::new();
@@ -139,7 +139,7 @@ fn configs(asked: &CreatableTopic) -> Result<BTreeMap<String, String>, Refusal> 
     Err(Refusal::new(ResponseError::InvalidConfig, message))
 }
 
-/// Partition count from the count, the default, or a manual assignment to this broker.
+/// The partition count: explicit, the default, or that of a manual assignment.
 fn partitions(broker: &Broker, asked: &CreatableTopic) -> Result<u32, Refusal> {
     if asked.assignments.is_empty() {
         return match asked.num_partitions {

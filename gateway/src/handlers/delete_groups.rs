@@ -1,5 +1,6 @@
-//! DeleteGroups (key 42), versions 0 to 2. A group with members is refused with 68, one that is not
-//! there with 69. Answered when the group's file says that it is gone.
+//! DeleteGroups (key 42), versions 0 to 2. A group with members gets `NON_EMPTY_GROUP (68)`, and an
+//! unknown one `GROUP_ID_NOT_FOUND (69)`. The response waits until the group's file records the
+//! deletion.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use crate::broker::Broker;
 use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
-/// Groups that are deleted side by side.
+/// The number of groups that are deleted concurrently.
 const AT_ONCE: usize = 256;
 
 pub(crate) fn handle(
@@ -26,9 +27,9 @@ pub(crate) fn handle(
         let groups: Vec<_> = named.filter(|group| seen.insert(group.clone())).collect();
         let mut response = DeleteGroupsResponse::default();
         for some in groups.chunks(AT_ONCE) {
-            // A request has many, and others want this worker.
+            // Yield, so that a large request does not monopolize the worker thread.
             tokio::task::yield_now().await;
-            // All before the first is waited for: they are written side by side.
+            // Start all deletions before awaiting any, so that their writes overlap.
             let begun = some
                 .iter()
                 .map(|group| broker.offsets().delete_group(group));

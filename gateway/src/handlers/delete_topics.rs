@@ -1,7 +1,9 @@
-//! DeleteTopics (key 20), versions 1 to 6. v5 error messages; v6 by id.
+//! DeleteTopics (key 20), versions 1 to 6. v5 adds error messages, and v6 deletion by ID.
 //!
-//! Answered when the tombstone is durable; space follows. What is named twice is refused with 42,
-//! also by name and by id, and everything with 73 (42 below v3) unless `delete.topic.enable`.
+//! The response is sent once the tombstone is durable; disk space is reclaimed later. A topic that
+//! appears twice, even once by name and once by ID, gets `INVALID_REQUEST (42)`. If
+//! `delete.topic.enable` is false, every topic gets `TOPIC_DELETION_DISABLED (73)`, or
+//! `INVALID_REQUEST (42)` before v3.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -52,7 +54,7 @@ pub(crate) fn handle(
             let result = match both.get(&(name.clone(), id)) {
                 _ if times > 1 => refused(name, id, "Duplicate topic name or id."),
                 Some(Both::Name(id)) => refused(name, *id, "Topic specified by both name and id."),
-                // It is answered under its name.
+                // The entry with the topic's name gets the result.
                 Some(Both::Id) => continue,
                 None => one(&broker, name, id).await,
             };
@@ -62,11 +64,11 @@ pub(crate) fn handle(
     }))
 }
 
-/// How a topic is named that is named by its name and by its id.
+/// One of the two entries of a topic that is requested both by name and by ID.
 enum Both {
-    /// By its name; this is its id.
+    /// The entry with the name; holds the topic's ID.
     Name(Uuid),
-    /// By its id.
+    /// The entry with the ID.
     Id,
 }
 
@@ -92,7 +94,7 @@ fn named_both_ways(broker: &Broker, asked: &[(Named, usize)]) -> BTreeMap<Named,
     both
 }
 
-/// Nothing is deleted here.
+/// The result while topic deletion is disabled.
 fn disabled((name, id): Named, version: i16) -> DeletableTopicResult {
     let mut result = DeletableTopicResult::default();
     result.name = name;
@@ -107,7 +109,7 @@ fn disabled((name, id): Named, version: i16) -> DeletableTopicResult {
     result
 }
 
-/// What is named, with how often it is.
+/// The distinct entries in request order, each with its number of occurrences.
 fn each_once(asked: Vec<Named>) -> Vec<(Named, usize)> {
     let mut times = BTreeMap::new();
     for named in &asked {
@@ -117,7 +119,7 @@ fn each_once(asked: Vec<Named>) -> Vec<(Named, usize)> {
     asked.into_iter().filter_map(once).collect()
 }
 
-/// As Kafka does: what is named more than once is answered once, and not deleted.
+/// The result for a duplicate topic. As in Kafka, it gets one result and is not deleted.
 fn refused(name: Option<TopicName>, id: Uuid, why: &'static str) -> DeletableTopicResult {
     let mut result = DeletableTopicResult::default();
     result.name = name;

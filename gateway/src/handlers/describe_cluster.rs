@@ -1,5 +1,5 @@
-//! DescribeCluster (key 60), versions 0 to 2. v1 endpoint types; v2 fenced brokers, which are
-//! never listed.
+//! DescribeCluster (key 60), versions 0 to 2. v1 adds endpoint types. v2 can request fenced
+//! brokers, but none is ever listed.
 
 use std::sync::Arc;
 

@@ -1,10 +1,10 @@
-//! DescribeConfigs (key 32), versions 1 to 4. v1 synonyms; v3 types and documentation.
+//! DescribeConfigs (key 32), versions 1 to 4. v1 adds synonyms; v3 adds types and documentation.
 //!
-//! Topics show every config that Kafka lists. The broker shows its own table of keys, and Kafka's
-//! keys that have no effect here. Groups show the configs of the consumer protocol. Loggers and
+//! A topic returns every config that Kafka lists. A broker returns Fencepost's keys, and Kafka's
+//! keys that have no effect here. A group returns the configs of the consumer protocol. Loggers and
 //! client metrics have no configs.
 //!
-//! Difference from Kafka: a resource that is named twice is answered once.
+//! Difference from Kafka: a duplicate resource gets only one result.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,7 +30,7 @@ use crate::config::topic_config::TOPIC_KEYS;
 use crate::config::topic_config::keys::{ConfigType, TopicKey, UNLISTED, find_dynamic};
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
-/// Where a value comes from, by Kafka's codes.
+/// The source of a value, numbered as in Kafka's `ConfigSource`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(i8)]
 enum Source {
@@ -42,34 +42,34 @@ enum Source {
     Group = 8,
 }
 
-/// What the client wants to know beside values.
+/// The optional fields that the client requested.
 #[derive(Debug, Clone, Copy)]
 struct Wish {
     synonyms: bool,
     documentation: bool,
 }
 
-/// Only a key that Kafka does not list is owned.
+/// A config name. It is allocated only if it is not in a static table.
 type Name = Cow<'static, str>;
 
-/// A config with everything that may be told of it.
+/// Everything that a response can include about one config.
 struct Described {
     name: Name,
     config_type: ConfigType,
     documentation: Cow<'static, str>,
     read_only: bool,
-    /// Every value that is set, the one in force first.
+    /// The value from each source, in order of precedence.
     values: Vec<(Name, String, Source)>,
-    /// Whether the broker has no key for the default, which then is no synonym.
+    /// Whether the default has no broker-level key, and so is not listed as a synonym.
     bare_default: bool,
 }
 
-/// A resource that is asked about.
+/// A requested resource.
 #[derive(Debug)]
 struct Asked {
     kind: i8,
     name: StrBytes,
-    /// The configs that are wanted; `None` for all.
+    /// The requested configs; `None` for all.
     keys: Option<BTreeSet<StrBytes>>,
 }
 
@@ -91,13 +91,13 @@ pub(crate) fn handle(
     })
 }
 
-/// A resource is answered once, with the configs of every time that it is named.
+/// Merges duplicate resources, taking the union of their keys.
 fn each_once(resources: Vec<DescribeConfigsResource>) -> Vec<Asked> {
     let mut all: Vec<Asked> = Vec::new();
     let mut places = BTreeMap::new();
     for resource in resources {
         let (kind, name) = (resource.resource_type, resource.resource_name);
-        // No keys, or none at all, are all of them.
+        // A null or empty list means all keys.
         let keys = resource.configuration_keys.filter(|keys| !keys.is_empty());
         let keys = keys.map(BTreeSet::from_iter);
         let place = *places.entry((kind, name.clone())).or_insert(all.len());
@@ -187,7 +187,7 @@ fn describe(broker: &Broker, asked: &Asked) -> Result<Vec<Described>, Refusal> {
     }
 }
 
-/// Name, value and source, by its code, of every config that a topic with these has.
+/// The name, effective value and source code of every config of a topic with these overrides.
 pub(super) fn in_force(
     broker: &Broker,
     configs: &BTreeMap<String, String>,
@@ -228,7 +228,7 @@ fn of_group(broker: &Broker, name: &'static str, set: Option<&String>) -> Option
     Some(described)
 }
 
-/// What was given of the broker, what is in force first.
+/// The explicitly set values of a broker config, in order of precedence.
 fn given(broker: &Broker, name: impl Into<Name>) -> Vec<(Name, String, Source)> {
     let (name, configs) = (name.into(), broker.broker_configs());
     let set = |broker: &str| Some(configs.get(broker)?.get(&*name)?.as_str());
@@ -264,7 +264,7 @@ fn is_read_only(name: &str) -> bool {
     find_dynamic(name).is_none() && ranges::dynamic_type(name).is_none()
 }
 
-/// A key of Kafka's that has no row here, or another name of one that has.
+/// Describes a Kafka key that Fencepost ignores, or that is an alias of one of its own keys.
 fn of_kafka(broker: &Broker, key: &'static KafkaKey) -> Option<Described> {
     let Some(why) = keys::ignored_because(key.name) else {
         let row = keys::find(key.name).filter(|row| row.name != key.name)?;

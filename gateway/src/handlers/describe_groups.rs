@@ -1,7 +1,7 @@
-//! DescribeGroups (key 15), versions 0 to 6. v3 authorized operations; v4 group instance ids; v6
-//! says 69 of a group that is not there, where older versions show it as Dead.
+//! DescribeGroups (key 15), versions 0 to 6. v3 adds authorized operations, and v4 group instance
+//! IDs. An unknown group is shown as `Dead`; from v6 it also gets `GROUP_ID_NOT_FOUND (69)`.
 //!
-//! Difference from Kafka: a group that is named twice is answered once.
+//! Difference from Kafka: a duplicate group gets only one result.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
-//! DescribeLogDirs (key 35), versions 1 to 4. v3 an error for the whole, v4 the file system's size.
+//! DescribeLogDirs (key 35), versions 1 to 4. v3 adds a top-level error, and v4 the disk size.
 //!
-//! There is one directory. A partition's size is what its batches take in the store; of a stretch
-//! that the log's start cuts all counts, as of a segment in Kafka. No replica is behind, or on its
-//! way elsewhere. Partitions that are not served here, and names that are none, are left out.
+//! There is one directory. A partition's size is that of its batches in the store. A stored piece
+//! that contains the log start offset counts in full, as a segment does in Kafka. There are no
+//! lagging or future replicas. Unknown topics, and partitions not served here, are omitted.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::broker::{Broker, HostedTopic};
 use crate::partition::Partition;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
-/// What is asked about, each once; `None` for everything.
+/// The requested partitions by topic; `None` for all.
 type Wanted = Option<BTreeMap<StrBytes, BTreeSet<i32>>>;
 
 pub(crate) fn handle(
@@ -53,7 +53,7 @@ fn each_once(topics: Vec<DescribableLogDirTopic>) -> BTreeMap<StrBytes, BTreeSet
     wanted
 }
 
-/// The topics that are asked about and there.
+/// The requested topics that exist.
 fn topics(broker: &Broker, wanted: &Wanted) -> Vec<Arc<HostedTopic>> {
     match wanted {
         None => broker.topics(),
@@ -66,7 +66,7 @@ fn topics(broker: &Broker, wanted: &Wanted) -> Vec<Arc<HostedTopic>> {
     }
 }
 
-/// The partitions of a topic that are asked about, by number.
+/// The requested partitions of a topic, with their indexes.
 fn partitions<'a>(
     topic: &'a HostedTopic,
     wanted: &Wanted,
@@ -80,12 +80,12 @@ fn partitions<'a>(
     all.filter(move |(index, _)| is_wanted(index))
 }
 
-/// The bytes of partitions that are not known without I/O.
+/// Each partition's bytes near its log start offset, which the store's size omits. Needs I/O.
 async fn cut(broker: &Broker, wanted: &Wanted) -> BTreeMap<LogId, u64> {
     let mut cut = BTreeMap::new();
     for topic in topics(broker, wanted) {
         for (_, partition) in partitions(&topic, wanted) {
-            // What can't be read now counts when it can.
+            // After a read error these bytes are omitted; a later request counts them.
             let bytes = partition.cut_bytes().await.unwrap_or(0);
             if bytes > 0 {
                 cut.insert(partition.id(), bytes);

@@ -1,7 +1,7 @@
-//! DescribeTopicPartitions (key 75), version 0: topics in order of names, page by page.
+//! DescribeTopicPartitions (key 75), version 0: paginated topic metadata, sorted by name.
 //!
-//! A page holds as many partitions as the client asks for, at most [`PAGE_MAX`]; the cursor of the
-//! answer is where the next one begins.
+//! A page holds the requested number of partitions, at most [`PAGE_MAX`]. The response's cursor
+//! marks the start of the next page.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -43,15 +43,15 @@ pub(crate) fn handle(
     })
 }
 
-/// What a page is made of.
+/// The range of topics and partitions for one page.
 struct Plan {
     /// Names from the cursor on, in order.
     names: BTreeSet<StrBytes>,
     /// Topic and partition that the page begins with.
     from: Option<(StrBytes, usize)>,
-    /// Partitions of a page, at least 1.
+    /// Maximum partitions per page, at least 1.
     limit: usize,
-    /// Whether all topics were asked for: then none of them can be missing.
+    /// Whether all topics were requested. If so, missing and unauthorized topics are skipped.
     all: bool,
 }
 
@@ -93,8 +93,7 @@ fn start(cursor: &Asked) -> Result<(StrBytes, usize), ResponseError> {
     Ok((cursor.topic_name.0.clone(), partition))
 }
 
-/// The answer to a request whose cursor makes no sense: there is no other place for the code than
-/// the topics.
+/// The response to an invalid cursor. There is no top-level error code, so each topic gets it.
 fn refused(
     request: &DescribeTopicPartitionsRequest,
     code: ResponseError,
@@ -195,7 +194,7 @@ fn describe(
         let replicas = routing.replicas(leader.0);
         partition.replica_nodes.clone_from(&replicas);
         partition.isr_nodes.clone_from(&replicas);
-        // No replica can be behind, so none is waited for.
+        // No replica can lag, so there are no eligible leader replicas outside the ISR.
         partition.eligible_leader_replicas = Some(Vec::new());
         partition.last_known_elr = Some(Vec::new());
         if slot.unavailable().is_none() {

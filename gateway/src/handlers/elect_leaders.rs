@@ -1,7 +1,7 @@
-//! ElectLeaders (key 43), versions 0 to 2. v1 kinds of elections.
+//! ElectLeaders (key 43), versions 0 to 2. v1 adds the election type.
 //!
-//! There is one broker, which leads everything that it can: no election is ever needed, and 84 says
-//! so. Without a list of partitions there is nothing to answer.
+//! A partition has only one replica, so every existing partition gets `ELECTION_NOT_NEEDED (84)`. A
+//! request without a partition list gets an empty response.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! Changes of topics, configs, features, ACLs and users in a cluster. Any broker accepts them, and
-//! forwards each whole request to the controller, so that concurrent edits are applied in turn.
+//! Forwards changes to topics, configs, features, ACLs and users to the controller. Any broker
+//! accepts such a request and forwards it whole, so that concurrent changes are serialized.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -96,7 +96,7 @@ pub(super) fn handle(
     }))
 }
 
-/// Creates topics that a client asked about.
+/// Auto-creates topics through the controller.
 pub(super) async fn auto_create(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -162,7 +162,7 @@ async fn ask_controller(
 /// Waits, for a bounded time, until this broker serves the assignment that is on the volume.
 pub(super) async fn catch_up(broker: &Arc<Broker>) {
     let (broker, env) = (broker.clone(), broker.env());
-    // In a task of its own: a takeover must not be dropped half-way.
+    // A separate task, so that the timeout cannot cancel a takeover halfway.
     let task = async move {
         broker.catch_up().await;
     };
@@ -173,14 +173,14 @@ pub(super) async fn catch_up(broker: &Arc<Broker>) {
     }
 }
 
-/// Responds when every reachable broker serves the change.
+/// Applies the change, and responds once every reachable broker has loaded it.
 async fn as_controller(
     broker: &Arc<Broker>,
     link: &Link,
     context: &RequestContext,
     request: ApiRequest,
 ) -> Option<ApiResponse> {
-    // A new controller may not serve its predecessor's last changes yet.
+    // A new controller may not have loaded its predecessor's last changes yet.
     broker.catch_up().await;
     let before = (broker.assignment_version(), link.node().security());
     let response = match super::handle(broker, context, request).await {

@@ -24,7 +24,7 @@ pub(super) fn is_import(context: &RequestContext, request: &ProduceRequest) -> b
     request.acks == ACKS && context.version == VERSION
 }
 
-/// Completes the import in the first stage, so that those of a connection keep their order.
+/// Completes the import before the connection reads its next request, so imports stay in order.
 pub(super) async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -41,7 +41,7 @@ pub(super) async fn handle(
         let response = ProduceResponse::default().with_responses(topics);
         done.send(Box::new(response)).unwrap_or_default();
     };
-    // In a task of its own, because a trim must not be dropped half-way.
+    // A separate task, so that a log trim cannot be canceled halfway.
     drop(broker.env().runtime.spawn("import", Box::pin(task)));
     match response.await {
         Ok(response) => Staged::Now(ApiResponse::Produce(response)),

@@ -1,8 +1,8 @@
-//! IncrementalAlterConfigs (key 44), versions 0 and 1: sets, deletes, and for lists adds and
-//! removes entries.
+//! IncrementalAlterConfigs (key 44), versions 0 and 1: sets or deletes single configs, and appends
+//! to or subtracts from lists.
 //!
-//! What is stored is in effect before the response is sent. Of the dynamic configs of a broker,
-//! only the defaults of topics have an effect.
+//! The new configs take effect before the response is sent. Of the dynamic broker configs, only the
+//! topic defaults have an effect.
 
 use std::sync::Arc;
 

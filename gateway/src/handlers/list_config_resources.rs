@@ -1,4 +1,4 @@
-//! ListConfigResources (key 74), versions 0 and 1. v0 is about client metrics, v1 about any types.
+//! ListConfigResources (key 74), versions 0 and 1. v0 lists only client metrics; v1 lists any type.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::{bounded, text};
 use crate::broker::Broker;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
-/// What a client may ask for: topics, brokers, loggers of brokers, client metrics, groups.
+/// The supported resource types.
 const TYPES: [i8; 5] = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
 
 pub(crate) fn handle(

@@ -1,5 +1,5 @@
-//! ListGroups (key 16), versions 0 to 5. v4 by state, v5 by type; neither looks at case. A state or
-//! type that nobody has lists nothing.
+//! ListGroups (key 16), versions 0 to 5. v4 adds a state filter and v5 a type filter, both
+//! case-insensitive. An unknown state or type matches nothing.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! ListPartitionReassignments (key 46), version 0: none is ever under way, for every partition is
-//! where it can be.
+//! ListPartitionReassignments (key 46), version 0. The list is always empty, because partitions
+//! cannot be reassigned.
 
 use kafka_protocol::messages::ListPartitionReassignmentsResponse;
 

@@ -1,9 +1,11 @@
 //! Metadata (key 3), versions 0 to 13.
 //!
-//! v1 null topics are all; v4 auto-creation can be refused; v8 authorized operations of topics, to
-//! v10 of the cluster too; v10 topic ids; v12 topics by id (42 for the whole request before), and
-//! no name for an id without a topic; v13 a top-level error. Auto-creation happens only for names,
-//! never ids. What is asked for twice is answered once.
+//! From v1 a null topic list means all topics. v4 lets the client disable auto-creation. v8 adds
+//! authorized operations for topics and, up to v10, for the cluster. v10 adds topic IDs. v12 adds
+//! lookup by ID, which fails the whole request with `INVALID_REQUEST (42)` in older versions, and
+//! returns a null name for an unknown ID. v13 adds a top-level error.
+//!
+//! Only topics requested by name are auto-created. A duplicate topic gets only one result.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,21 +28,21 @@ use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 use crate::security::Access;
 
-/// First version that can ask for a topic by its id, and whose answers may be without a name.
+/// First version that can request a topic by ID, and whose responses may have a null name.
 const BY_ID: i16 = 12;
 const DENIED: ResponseError = ResponseError::TopicAuthorizationFailed;
 
-/// What is asked for.
+/// The parsed request.
 #[derive(Debug, Clone)]
 struct Asked {
     version: i16,
-    /// Each once; `None` for all topics.
+    /// Without duplicates; `None` for all topics.
     topics: Option<Vec<MetadataRequestTopic>>,
-    /// Index of the listener whose address is told.
+    /// Index of the listener whose addresses are returned.
     listener: usize,
-    /// Whether it is told what the client may do with the cluster.
+    /// Whether to return the client's authorized operations on the cluster.
     of_cluster: bool,
-    /// Whether it is told what the client may do with each topic.
+    /// Whether to return the client's authorized operations on each topic.
     of_topics: bool,
     /// Whether a missing topic is created.
     creates: bool,
@@ -69,7 +71,7 @@ pub(crate) fn handle(
     if version < BY_ID && asked.topics.iter().flatten().any(is_by_id) {
         return Staged::Now(refused(&asked));
     }
-    // In a cluster, another broker may have just created what this one does not know.
+    // Another broker may have just created a topic that this one has not seen yet.
     let is_behind = broker.cluster_link().is_some() && lacks_any(broker, &asked);
     if !is_behind && missing_names(broker, &asked).is_empty() {
         return bounded(broker, context, move |broker| answer(broker, &asked));
@@ -91,7 +93,7 @@ async fn auto_create(broker: &Arc<Broker>, context: &RequestContext, names: Vec<
     }
     for name in names {
         if let Err(error) = broker.auto_create(&name).await {
-            // Each request for it comes here.
+            // Debug level, because every request for the topic repeats the failure.
             tracing::debug!(topic = name.as_str(), %error, "failed to auto-create topic");
         }
     }
@@ -108,7 +110,7 @@ fn lacks_any(broker: &Broker, asked: &Asked) -> bool {
         })
 }
 
-/// A topic is answered once, however often it is asked for.
+/// Removes duplicate topics.
 fn each_once(mut topics: Vec<MetadataRequestTopic>) -> Vec<MetadataRequestTopic> {
     let mut seen = BTreeSet::new();
     topics.retain(|topic| {
@@ -119,7 +121,7 @@ fn each_once(mut topics: Vec<MetadataRequestTopic>) -> Vec<MetadataRequestTopic>
     topics
 }
 
-/// Names that may be created by asking for them.
+/// The missing topics that this request may auto-create.
 fn missing_names(broker: &Broker, asked: &Asked) -> Vec<StrBytes> {
     if !asked.creates {
         return Vec::new();
@@ -164,7 +166,7 @@ fn answer(broker: &Broker, asked: &Asked) -> ApiResponse {
             topics.collect()
         }
     };
-    // Also of a name that is not there, but not of an id.
+    // Authorized operations are also returned for an unknown name, but not for an unknown ID.
     for topic in response.topics.iter_mut().filter(|_| asked.of_topics) {
         let name = topic.name.as_ref().filter(|name| !name.is_empty());
         if let Some(name) = name.filter(|_| topic.error_code != DENIED.code()) {
@@ -175,12 +177,12 @@ fn answer(broker: &Broker, asked: &Asked) -> ApiResponse {
     ApiResponse::Metadata(Box::new(response.into()))
 }
 
-/// Whether a topic is asked for as only later versions may.
+/// Whether the topic is requested by ID, which needs [`BY_ID`] or later.
 fn is_by_id(topic: &MetadataRequestTopic) -> bool {
     topic.name.is_none() || !topic.topic_id.is_nil()
 }
 
-/// As Kafka does: nothing of the request is answered, not even who the brokers are.
+/// Fails every topic. As in Kafka, the response does not even list the brokers.
 fn refused(asked: &Asked) -> ApiResponse {
     let topics = asked.topics.iter().flatten().map(|topic| {
         let name = topic.name.clone();

@@ -1,4 +1,4 @@
-//! SASL requests outside an exchange, and quotas, of which there are none.
+//! Fixed responses: SASL requests outside an exchange are rejected, and there are no client quotas.
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages as kp;

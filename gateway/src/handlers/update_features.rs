@@ -1,8 +1,8 @@
-//! UpdateFeatures (key 57), versions 0 to 2. v1 kinds of changes and dry runs; v2 answers for all
-//! features at once.
+//! UpdateFeatures (key 57), versions 0 to 2. v1 adds upgrade types and `validate_only`; v2 returns
+//! one result for all features.
 //!
-//! Levels are durable on the volume before the answer, and in force with it. A request is refused
-//! whole, with 95, when one of its features can't be changed.
+//! The new levels are durable and in effect before the response. One invalid update fails the whole
+//! request with `INVALID_UPDATE_VERSION (95)`.
 
 use std::sync::Arc;
 
@@ -62,16 +62,16 @@ fn refused(code: ResponseError, why: String) -> ApiResponse {
 
 fn done(feature: &StrBytes) -> UpdatableFeatureResult {
     let mut result = UpdatableFeatureResult::default();
-    // Copied, so that it does not hold the frame.
+    // Copied, so that the response does not keep the request's buffer alive.
     result.feature = StrBytes::from_string(feature.to_string());
     result.error_message = None;
     result
 }
 
-/// Why an update is refused.
+/// The error message for an invalid update; `None` if it is valid.
 fn refusal(update: &FeatureUpdateKey, features: &Features) -> Option<String> {
     let (name, level) = (&update.feature, update.max_version_level);
-    // Version 0 says otherwise that it may downgrade, and Kafka does not hear it.
+    // As in Kafka, the `allow_downgrade` flag of v0 is ignored.
     let kind = update.upgrade_type;
     let why = match features.table.iter().find(|row| *row.name == **name) {
         None => "This broker does not support the feature.".to_owned(),

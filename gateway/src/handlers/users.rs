@@ -31,7 +31,7 @@ const TWICE: Refusal = (
     ResponseError::DuplicateResource,
     "The user is named more than once.",
 );
-/// Of a user's name and of a salt.
+/// The maximum length of a user name or salt.
 const LEN_MAX: usize = 1024;
 
 pub(crate) fn describe(
