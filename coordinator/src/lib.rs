@@ -1,8 +1,8 @@
-//! Pure state machines, volume files and services of the coordinator.
+//! The coordinator: transactions, groups, producer IDs and cluster membership.
 //!
-//! - [`machine`]: decisions over plain values; no async, lock, clock, file or randomness.
-//! - [`volume`]: every path and every JSON shape of the shared volume.
-//! - [`service`]: drivers that load, decide, persist and reply.
+//! - [`machine`]: pure state machines, without async, locks, clocks, files or randomness.
+//! - [`volume`]: the paths and JSON formats of the files on the shared volume.
+//! - [`service`]: tasks that load state, run the state machines, persist the result and respond.
 
 pub mod machine;
 pub mod service;

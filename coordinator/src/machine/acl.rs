@@ -1,4 +1,4 @@
-//! Access control lists, judged as by Kafka's `StandardAuthorizer`.
+//! Access control lists, evaluated as in Kafka's `StandardAuthorizer`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -37,7 +37,7 @@ macro_rules! coded {
 }
 
 coded! {
-    /// What an ACL is about.
+    /// The type of resource that an ACL applies to.
     Resource {
         Topic = 2, Group = 3, Cluster = 4, TransactionalId = 5, DelegationToken = 6, User = 7
     }
@@ -47,7 +47,7 @@ coded! {
     Pattern { Literal = 3, Prefixed = 4 }
 }
 coded! {
-    /// What a client does.
+    /// The operation that an ACL allows or denies.
     Operation {
         All = 2, Read = 3, Write = 4, Create = 5, Delete = 6, Alter = 7, Describe = 8,
         ClusterAction = 9, DescribeConfigs = 10, AlterConfigs = 11, IdempotentWrite = 12,
@@ -74,10 +74,10 @@ pub struct Acl {
 }
 
 impl Acl {
-    /// Checks an ACL as it is on the wire.
+    /// Validates an ACL given in its wire representation.
     ///
     /// # Errors
-    /// What is invalid.
+    /// A message that names the invalid field.
     pub fn new(
         (resource, name, pattern): (i8, &str, i8),
         (principal, host): (&str, &str),
@@ -112,7 +112,7 @@ impl Acl {
         }
     }
 
-    /// Whether it decides `operation` from `host`. Only an Allow implies other operations.
+    /// Whether the ACL applies to `operation` from `host`. Only an Allow implies other operations.
     fn decides(&self, operation: Operation, host: Option<IpAddr>) -> bool {
         use Operation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
         let is_implied = matches!(
@@ -166,7 +166,7 @@ fn deciding<'a>(
     acls.filter(move |acl| acl.decides(operation, host))
 }
 
-/// ACLs, indexed so that a decision does not depend on their number.
+/// ACLs, indexed so that a lookup does not scan them all.
 #[derive(Debug, Default)]
 pub struct Acls(BTreeMap<Resource, Patterns>);
 

@@ -1,4 +1,5 @@
-//! Drivers: check ownership, load, decide, persist, run effects, reply.
+//! Services that drive the state machines. Each checks ownership, loads state, decides, persists
+//! the decision, runs its effects and responds.
 
 pub mod cluster;
 pub mod fences;

@@ -1,12 +1,12 @@
-//! Hands out producer ids from blocks.
+//! Allocates producer IDs from durably reserved blocks.
 //!
-//! INV-I1: the end of a block is durable before any id of it is used, so that no crash can make an
-//! id come twice; ids of a block that was not used up are lost. A file that cannot be read or
-//! written is an error that the client may retry, never a reason to count in memory.
+//! The end of a block is durable before any of its IDs is used (`INV-I1`), so a crash never causes
+//! an ID to be reused; it only skips the rest of the block. If the file cannot be read or written,
+//! the client gets a retriable error. There is no fallback to an in-memory counter.
 //!
-//! The file work is one io task, asked through a channel of one place. Callers take ids under a
-//! lock that is never held across an await; those that find no id wait for the reservation that is
-//! under way, whoever asked for it. At 90 % of a block the next one is reserved in the background.
+//! One I/O task accesses the file, triggered through a channel of capacity one. Callers take IDs
+//! under a lock that is never held across an await. If no ID is left, they wait for the reservation
+//! in flight. The next block is reserved in the background when the current one is 90% used.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -20,46 +20,46 @@ use tokio::sync::{mpsc, watch};
 
 use crate::machine::producer::id_block::{IdBlock, IdBlockError, IdBlocks};
 
-/// Longest wait for a reservation that is under way; the reservation goes on behind it.
+/// Longest wait for a reservation. The reservation continues after this timeout.
 pub const WAIT_MAX: Duration = Duration::from_secs(5);
-/// Reservations that one caller may see used up by others before it gives up.
+/// A caller gives up after other callers have used up this many blocks while it waited.
 const ROUNDS_MAX: usize = 64;
 
 /// Why the block file could not be read or replaced.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BlockFileError {
-    /// Not reached, full, or owned by a later instance of this broker by now. A replacement may
-    /// have happened.
+    /// The volume is unreachable or full, or a newer process of this broker owns the file. The
+    /// write may have been applied.
     #[error("failed to access the producer id file: {0}")]
     Unavailable(String),
-    /// What the file says is not to be believed.
+    /// The file is corrupt.
     #[error("the producer id file is corrupt: {0}")]
     Damaged(String),
 }
 
-/// The durable end of the reserved blocks: `producer_ids/kaas-<id>.json`. Its futures are awaited
-/// in an io task only.
+/// Stores the end of the reserved blocks in `producer_ids/kaas-<id>.json`. Await its futures only
+/// in an I/O task.
 pub trait BlockFile: Send + Sync + Debug + 'static {
     /// The first local value not yet reserved; 0 when the file was never written.
     fn read(&self) -> BoxFuture<'_, Result<i64, BlockFileError>>;
-    /// Makes `next_block` durable as the first local value not yet reserved. After an error it may
-    /// be there or not; it does not appear later.
+    /// Durably stores `next_block` as the first unreserved local value. After an error the write
+    /// may or may not have been applied, but it cannot take effect later.
     fn reserve(&self, next_block: i64) -> BoxFuture<'_, Result<(), BlockFileError>>;
 }
 
-/// Why there is no producer id.
+/// Why no producer ID was allocated.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ProducerIdError {
-    /// The file failed; retriable.
+    /// The block file could not be read or written; retriable.
     #[error(transparent)]
     File(#[from] BlockFileError),
-    /// No block yet, within [`WAIT_MAX`] or behind too many other callers; retriable.
+    /// No ID was available within [`WAIT_MAX`], or other callers took them all; retriable.
     #[error("no producer id block is available yet")]
     NotReady,
-    /// The service has stopped; retriable elsewhere.
+    /// The service has stopped; retriable on another broker.
     #[error("the producer id service has stopped")]
     Stopped,
-    /// This broker has no ids left, or a number that cannot have any; not retriable.
+    /// This broker has no IDs left, or its broker ID is out of range; not retriable.
     #[error(transparent)]
     Exhausted(#[from] IdBlockError),
 }
@@ -74,11 +74,11 @@ struct Round {
 #[derive(Debug, Default)]
 struct State {
     blocks: IdBlocks,
-    /// A reservation is under way: its round is the published one plus one.
+    /// A reservation is in flight. Its outcome will be published as the next `Round`.
     reserving: bool,
 }
 
-/// The service. Dropping it ends its io task.
+/// The producer ID allocator. Dropping it ends its I/O task.
 #[derive(Debug)]
 pub struct ProducerIds {
     env: Env,
@@ -88,7 +88,7 @@ pub struct ProducerIds {
 }
 
 impl ProducerIds {
-    /// Starts the service of `broker`. Touches the file when an id is first asked for.
+    /// Starts the allocator of `broker`. The file is first read when an ID is requested.
     pub fn start(env: &Env, broker: BrokerId, file: Arc<dyn BlockFile>) -> Self {
         let state = Arc::new(Mutex::new(State::default()));
         let (ask, asked) = mpsc::channel(1);
@@ -112,7 +112,7 @@ impl ProducerIds {
         }
     }
 
-    /// A producer id that nobody ever had.
+    /// Allocates a producer ID that has never been used.
     pub async fn next_id(&self) -> Result<ProducerId, ProducerIdError> {
         if let Some(id) = self.take()? {
             return Ok(id);
@@ -128,7 +128,7 @@ impl ProducerIds {
     async fn take_or_wait(&self) -> Result<ProducerId, ProducerIdError> {
         let mut rounds = self.rounds.clone();
         for _ in 0..ROUNDS_MAX {
-            // Read before looking for an id: a round that ends in between is then not waited for.
+            // Read this before `take`, so that a reservation that ends in between is not missed.
             let seen = rounds.borrow_and_update().number;
             if let Some(id) = self.take()? {
                 return Ok(id);
@@ -142,13 +142,13 @@ impl ProducerIds {
         Err(ProducerIdError::NotReady)
     }
 
-    /// An id if there is one. Asks for a reservation where one is due and none is under way.
+    /// Takes an ID if one is available. Starts a reservation if one is due and none is in flight.
     fn take(&self) -> Result<Option<ProducerId>, ProducerIdError> {
         let mut state = self.state.lock();
         let id = state.blocks.take();
         if !state.reserving && state.blocks.wants_block() {
             match self.ask.try_send(()) {
-                // The one place is taken only while a reservation is asked for.
+                // A full channel means that a reservation is already requested.
                 Ok(()) | Err(mpsc::error::TrySendError::Full(())) => state.reserving = true,
                 Err(mpsc::error::TrySendError::Closed(())) if id.is_none() => {
                     return Err(ProducerIdError::Stopped);
@@ -160,13 +160,13 @@ impl ProducerIds {
     }
 }
 
-/// The io task.
+/// The I/O task that reserves blocks.
 #[derive(Debug)]
 struct Worker {
     broker: BrokerId,
     file: Arc<dyn BlockFile>,
     state: Arc<Mutex<State>>,
-    /// What the file is known to hold; `None` before the first read and after a failure.
+    /// The value in the file; `None` before the first read and after a failure.
     next_block: Option<i64>,
     publish: watch::Sender<Round>,
 }
@@ -190,7 +190,7 @@ impl Worker {
         }
     }
 
-    /// Publishes under the lock: who finds `reserving` false finds this round too.
+    /// Publishes the outcome under the lock, so a caller that sees `reserving` false sees it too.
     fn end_round(&self, block: Option<IdBlock>, failed: Option<ProducerIdError>, reserving: bool) {
         let mut state = self.state.lock();
         state.reserving = reserving;
@@ -203,9 +203,9 @@ impl Worker {
         });
     }
 
-    /// Reserves one block. `None` when it was handed out already.
+    /// Reserves one block. Returns `None` if a planted fault has already published it.
     async fn reserve(&mut self) -> Result<Option<IdBlock>, ProducerIdError> {
-        // Taken, so that after a failure the file is read again: it may have changed or not.
+        // Clear the cached value: a failed write may have been applied, so the file is reread.
         let next_block = match self.next_block.take() {
             Some(next_block) => next_block,
             None => self.file.read().await?,

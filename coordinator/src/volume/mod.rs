@@ -1,7 +1,7 @@
-//! The coordinator's side of the volume: where each file lies and what is in it.
+//! The paths and formats of the coordinator's files on the volume.
 //!
-//! Nothing here does I/O: files are read and replaced through the owned-file primitive of
-//! `store_adapter::volume`, by [`crate::service`].
+//! This module does no I/O. [`crate::service`] reads and replaces the files through
+//! `store_adapter::volume`, which checks ownership.
 
 pub mod format;
 pub mod layout;

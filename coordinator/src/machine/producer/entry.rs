@@ -1,4 +1,4 @@
-//! One producer on one partition, and the rules by which a batch changes or contradicts it.
+//! The state of one producer on one partition, and the rules for validating and applying batches.
 
 use store_adapter::ids::{ProducerEpoch, Sequence};
 
@@ -12,14 +12,14 @@ pub struct LastMarker {
     pub epoch: ProducerEpoch,
     /// Number of the transaction that it ended.
     pub txn_seq: u64,
-    /// COMMIT, or ABORT.
+    /// `true` for COMMIT, `false` for ABORT.
     pub commit: bool,
 }
 
 impl LastMarker {
-    /// Whether the transaction of this number, whose marker has this epoch, was ended by it or
-    /// before it. Epochs and numbers of a producer only grow; only a slot that was repaired from an
-    /// older file counts numbers again, and then under epochs that are higher.
+    /// Whether this marker or an earlier one ended transaction `txn_seq`, whose marker has `epoch`.
+    /// A producer's epochs and transaction numbers only grow. Numbers repeat only after a slot is
+    /// restored from an older file, and then with higher epochs.
     pub(super) fn covers(&self, epoch: ProducerEpoch, txn_seq: u64) -> bool {
         self.txn_seq >= txn_seq && self.epoch >= epoch
     }
@@ -30,32 +30,32 @@ impl LastMarker {
 pub struct ProducerEntry {
     /// Highest epoch seen.
     pub epoch: ProducerEpoch,
-    /// Last batches at that epoch; empty when only a marker was seen at it.
+    /// The last batches of that epoch, for deduplication; empty if the epoch has only markers.
     pub window: Window,
     /// Record timestamp of the last batch, ms; DescribeProducers shows it.
     pub last_timestamp: i64,
-    /// Latest append, ms since the Unix epoch; expiry counts from it.
+    /// Time of the latest append, ms since the Unix epoch. Expiry is measured from it.
     pub last_append_ms: i64,
     /// First offset of the open transaction.
     pub current_txn_first_offset: Option<i64>,
     /// Coordinator epoch of the last marker, -1 for none.
     pub coordinator_epoch: i32,
-    /// The last numbered marker.
+    /// The last marker that had a transaction number.
     pub last_marker: Option<LastMarker>,
 }
 
-/// What a batch did to the transactions of its partition.
+/// A batch's effect on its producer's transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TxnChange {
-    /// None was opened or ended.
+    /// No transaction was opened or ended.
     None,
-    /// The batch opened one at its base offset.
+    /// The batch opened a transaction at its base offset.
     Opened,
-    /// The marker ended the one that began at `first_offset`.
+    /// The marker ended the transaction that began at `first_offset`.
     Ended { first_offset: i64, commit: bool },
 }
 
-/// Why a batch cannot follow what an entry holds.
+/// Why a batch is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Refusal {
     StaleEpoch,
@@ -64,7 +64,7 @@ pub(super) enum Refusal {
 }
 
 impl ProducerEntry {
-    /// A producer that was never seen, before its batch is applied.
+    /// The state of a new producer, before its first batch is applied.
     pub(super) fn new(batch: &BatchMeta) -> Self {
         Self {
             epoch: batch.producer_epoch,
@@ -84,7 +84,7 @@ impl ProducerEntry {
             && now_ms.saturating_sub(self.last_append_ms) >= limit_ms
     }
 
-    /// The batch of the window that `batch` repeats. Epochs that differ are never a repetition.
+    /// The batch in the window that `batch` duplicates. A duplicate must have the same epoch.
     pub(super) fn duplicate(&self, batch: &BatchMeta) -> Option<&BatchMetadata> {
         if batch.producer_epoch != self.epoch {
             return None;
@@ -92,8 +92,8 @@ impl ProducerEntry {
         self.window.find(batch.first_seq, batch.last_seq)
     }
 
-    /// Whether a data batch that repeats nothing may follow. Epoch, then sequence, then
-    /// transaction, as `ProducerAppendInfo` of Kafka orders them.
+    /// Validates a data batch that is not a duplicate. Checks the epoch, the sequence and then the
+    /// transaction, in the order of Kafka's `ProducerAppendInfo`.
     pub(super) fn follow(&self, batch: &BatchMeta) -> Result<(), Refusal> {
         if batch.producer_epoch < self.epoch {
             return Err(Refusal::StaleEpoch);
@@ -111,9 +111,9 @@ impl ProducerEntry {
         Ok(())
     }
 
-    /// Whether a numbered marker has nothing to do here any more: the producer has it or a later
-    /// one, or is past its epoch with no transaction open, so that there is nothing left to end
-    /// and nobody left to fence. Without a number only the epochs judge.
+    /// Whether a marker is redundant (`INV-T3`). It is if this marker or a later one was applied,
+    /// or if the producer has a higher epoch and no open transaction, which leaves nothing to end
+    /// or fence. A marker without a transaction number is validated by its epochs only.
     pub(super) fn has_ended(&self, epoch: ProducerEpoch, marker: &MarkerInfo) -> bool {
         let Some(txn_seq) = marker.txn_seq else {
             return false;
@@ -123,8 +123,8 @@ impl ProducerEntry {
             || (self.current_txn_first_offset.is_none() && epoch < self.epoch)
     }
 
-    /// Takes a batch that is in the log, or queued for it. Never refuses: the log is the truth.
-    /// A batch or marker of a lower epoch, which this broker never writes, leaves epoch and window.
+    /// Applies a durable or queued batch. Never rejects it, because the log is authoritative. A
+    /// lower epoch, which this broker never writes, changes neither the epoch nor the window.
     pub(super) fn apply(&mut self, batch: &BatchMeta) -> TxnChange {
         if batch.producer_epoch > self.epoch {
             self.epoch = batch.producer_epoch;
@@ -175,7 +175,7 @@ mod tests {
 
     #[test]
     fn an_entry_stays_small() {
-        // A partition can know very many idle producers for a day.
+        // A partition may hold very many idle producers for a day.
         assert!(
             size_of::<ProducerEntry>() <= 240,
             "{}",

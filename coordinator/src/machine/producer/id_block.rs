@@ -2,17 +2,17 @@
 
 use store_adapter::ids::{BrokerId, ProducerId};
 
-/// Ids of one block.
+/// Number of IDs in a block.
 pub const BLOCK_LEN: i64 = 1000;
-/// Local values of one broker: 0 to this, exclusive.
+/// Exclusive upper bound of a broker's local values.
 pub const LOCAL_MAX: i64 = 1 << 40;
-/// Highest broker number whose ids stay below 2^53.
+/// Highest broker ID whose producer IDs stay below 2^53.
 pub const BROKER_ID_MAX: i32 = 8190;
 
-/// Why there is no block.
+/// Why a block cannot be reserved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum IdBlockError {
-    /// The broker's number is out of range.
+    /// The broker ID is out of range.
     #[error("cannot allocate producer ids: broker id {0} must be between 0 and {BROKER_ID_MAX}")]
     BrokerId(i32),
     /// The first local value is negative.
@@ -23,7 +23,7 @@ pub enum IdBlockError {
     Exhausted(i64),
 }
 
-/// Ids that nobody else hands out.
+/// A range of producer IDs reserved for this process.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct IdBlock {
     next: i64,
@@ -31,8 +31,8 @@ pub struct IdBlock {
 }
 
 impl IdBlock {
-    /// The block of `broker` that begins at the local value `next_block`, and the local value
-    /// behind it, which must be durable before an id of the block is used.
+    /// Returns the block of `broker` that starts at the local value `next_block`, and the first
+    /// local value after it. That value must be durable before any of the IDs is used (`INV-I1`).
     pub fn reserve(broker: BrokerId, next_block: i64) -> Result<(Self, i64), IdBlockError> {
         if !(0..=BROKER_ID_MAX).contains(&broker.0) {
             return Err(IdBlockError::BrokerId(broker.0));
@@ -62,13 +62,13 @@ impl IdBlock {
         Some(id)
     }
 
-    /// Ids left.
+    /// Number of unused IDs.
     pub fn remaining(&self) -> i64 {
         self.end - self.next
     }
 }
 
-/// The block in use and the one that was fetched ahead.
+/// The block in use and the prefetched block.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct IdBlocks {
     current: Option<IdBlock>,
@@ -85,13 +85,13 @@ impl IdBlocks {
         self.current.as_mut().and_then(IdBlock::take)
     }
 
-    /// Whether another block should be reserved: 90 % of the last one are used.
+    /// Whether to reserve another block: none is prefetched, and the current one is 90% used.
     pub fn wants_block(&self) -> bool {
         let left = self.current.as_ref().map_or(0, IdBlock::remaining);
         self.ahead.is_none() && left <= BLOCK_LEN / 10
     }
 
-    /// Takes a block whose end is durable. One is asked for only when [`Self::wants_block`].
+    /// Adds a durably reserved block. Reserve one only when [`Self::wants_block`] is true.
     pub fn add(&mut self, block: IdBlock) {
         if self
             .current
@@ -140,7 +140,7 @@ mod tests {
         assert_eq!(behind, 1_099_511_627_776);
         let ids: Vec<ProducerId> = std::iter::from_fn(|| block.take()).collect();
         assert_eq!(ids.len(), 1000);
-        // 8192 * 2^40 - 1, the largest of all, is below 2^53.
+        // The largest ID, 8192 * 2^40 - 1, is below 2^53.
         assert_eq!(ids.last(), Some(&ProducerId(9_007_199_254_740_991)));
         let over = IdBlock::reserve(BrokerId(0), last + 1);
         assert_eq!(over, Err(IdBlockError::Exhausted(last + 1)));

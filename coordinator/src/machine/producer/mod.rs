@@ -1,9 +1,9 @@
-//! Producer state of one partition: dedupe window, open transactions, aborted index; and the
-//! arithmetic of producer-id blocks.
+//! Producer state of one partition: deduplication windows, open transactions and the aborted
+//! transaction index. Also the arithmetic of producer ID blocks.
 //!
-//! Durable state is a function of the log alone: folding [`states::ProducerStates::replay`] over
-//! the batches of a log gives what the partition had when it wrote them. Beside it stands the
-//! *queued tail*, batches that have offsets and no durable commit yet.
+//! Durable state depends only on the log: calling [`states::ProducerStates::replay`] on every batch
+//! rebuilds it exactly. The *queued tail* is kept separately. It holds the batches that have
+//! offsets but are not durable yet.
 
 pub mod entry;
 pub mod id_block;
@@ -26,18 +26,18 @@ pub use window::{BatchMetadata, WINDOW_LEN, Window};
 use store_adapter::batch::BatchHeader;
 use store_adapter::ids::{ProducerEpoch, ProducerId, Sequence};
 
-/// What a marker (end-of-transaction control record) says.
+/// The content of a transaction marker (a COMMIT or ABORT control record).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MarkerInfo {
-    /// COMMIT, or ABORT.
+    /// `true` for COMMIT, `false` for ABORT.
     pub commit: bool,
-    /// Epoch of the transaction slot's owner.
+    /// Owner epoch of the transaction slot.
     pub coordinator_epoch: i32,
-    /// Number of the transaction within its transactional id; `None` in markers of other systems.
+    /// Transaction number within the transactional ID; `None` if another system wrote the marker.
     pub txn_seq: Option<u64>,
 }
 
-/// What producer state needs to know of one batch.
+/// The batch fields that producer state depends on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchMeta {
     /// Producer id, -1 for none.
@@ -54,7 +54,7 @@ pub struct BatchMeta {
     pub last_offset: i64,
     /// Largest record timestamp, ms.
     pub max_timestamp: i64,
-    /// Time of the append, ms since the Unix epoch, as the store keeps it.
+    /// Append time as recorded by the store, ms since the Unix epoch.
     pub append_ms: i64,
     /// CRC-32C of the batch header.
     pub crc: u32,
@@ -62,15 +62,15 @@ pub struct BatchMeta {
     pub is_transactional: bool,
     /// Control bit.
     pub is_control: bool,
-    /// Whether the batch came through the implicit add of Produce v12+ (TV2, KIP-890). Matters to
-    /// [`ProducerStates::classify`] only.
+    /// Whether the request adds the partition to the transaction implicitly (Produce v12+,
+    /// transaction version 2, KIP-890). Only [`ProducerStates::classify`] reads this.
     pub implicit_add: bool,
     /// The marker in a control batch; `None` for data and for control records of other types.
     pub marker: Option<MarkerInfo>,
 }
 
 impl BatchMeta {
-    /// Reads the header of a batch that has its offsets. `marker` is what its control record says.
+    /// Reads the header of a batch with assigned offsets. `marker` is its parsed control record.
     pub fn from_header(header: &BatchHeader, append_ms: i64, marker: Option<MarkerInfo>) -> Self {
         Self {
             producer_id: header.producer_id,
@@ -89,9 +89,9 @@ impl BatchMeta {
         }
     }
 
-    /// The same batch as one that was imported from another cluster. It only opens or ends a
-    /// transaction, and its producer has expired as soon as none is open, because a client of this
-    /// cluster may get the same producer id.
+    /// Marks the batch as imported from another cluster. It can then only open or end a
+    /// transaction. Its producer counts as expired unless a transaction is open, because a client
+    /// of this cluster may get the same producer ID.
     pub fn imported(self) -> Self {
         let in_txn = self.is_transactional || self.is_control;
         Self {
@@ -113,49 +113,49 @@ impl BatchMeta {
 /// The append time of imported producers.
 const IMPORTED_MS: i64 = -1;
 
-/// A batch that the log holds, or is about to hold, already.
+/// The original batch, durable or queued, that a retry duplicates.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Duplicate {
     /// Offset of its first record.
     pub base_offset: i64,
     /// Offset of its last record.
     pub last_offset: i64,
-    /// Its largest timestamp, ms: `log_append_time_ms` of the answer, whatever the topic's
+    /// Its largest timestamp, ms. Returned as `log_append_time_ms`, regardless of the topic's
     /// timestamp type.
     pub timestamp: i64,
 }
 
-/// How a batch of a client relates to the state of its producer.
+/// The result of validating a client's batch against its producer's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// Give it offsets and queue it.
+    /// Assign offsets to the batch and queue it.
     Accept,
-    /// A durable batch of the window, to be answered from it.
+    /// Duplicate of a durable batch: respond with the original's offsets.
     DuplicateDurable(Duplicate),
-    /// A queued batch of the window: the answer waits for that batch's commit.
+    /// Duplicate of a queued batch: respond after the original is durable.
     DuplicateQueued(Duplicate),
-    /// Neither the next sequence nor in the window: OUT_OF_ORDER_SEQUENCE_NUMBER.
+    /// Neither the next sequence nor a duplicate: `OUT_OF_ORDER_SEQUENCE_NUMBER (45)`.
     OutOfOrder,
-    /// Epoch below the producer's: INVALID_PRODUCER_EPOCH on Produce.
+    /// The epoch is below the producer's: `INVALID_PRODUCER_EPOCH (47)`.
     StaleEpoch,
-    /// Not transactional while the producer has an open transaction: INVALID_TXN_STATE.
+    /// A non-transactional batch during the producer's open transaction: `INVALID_TXN_STATE (48)`.
     InvalidTxnState,
-    /// Producer fields that contradict each other, or a control batch: INVALID_RECORD.
+    /// Inconsistent producer fields, or a control batch: `INVALID_RECORD (87)`.
     InvalidRecord,
 }
 
-/// How a marker relates to the state of its producer.
+/// The result of validating a marker against its producer's state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MarkerVerdict {
-    /// Give it an offset and queue it.
+    /// Assign an offset to the marker and queue it.
     Append,
-    /// The durable log has what it would say, or something later.
+    /// The durable log already has this marker, or a later batch that makes it unnecessary.
     Durable,
-    /// A queued batch says it: the answer waits for that batch's commit.
+    /// Like `Durable`, but that batch is still queued: respond after it is durable.
     Queued,
-    /// Its epoch is below the producer's: INVALID_PRODUCER_EPOCH.
+    /// The epoch is below the producer's: `INVALID_PRODUCER_EPOCH (47)`.
     StaleEpoch,
-    /// It has no number, and a later coordinator has written a marker of the producer:
-    /// TRANSACTION_COORDINATOR_FENCED.
+    /// The marker has no transaction number, and a newer coordinator has written a marker for this
+    /// producer: `TRANSACTION_COORDINATOR_FENCED (52)`.
     CoordinatorFenced,
 }

@@ -1,10 +1,11 @@
-//! Producers that are not known yet and whose first batch was refused with a retriable answer.
+//! Tracks each producer's earliest batch that was rejected with a retriable error.
 //!
-//! An unknown producer may start at any sequence, so a batch that was in flight behind a refused
-//! one could be taken first; the retry of the refused one would then be out of order for ever.
-//! Apache Kafka has that gap. Here the refused batch comes first, or nothing of that epoch does.
+//! An unknown producer may start at any sequence. If its first batch is rejected, the next one in
+//! flight could be accepted, and the retry of the first would be out of order forever. Apache Kafka
+//! has that gap. Here, later batches of that epoch are rejected until the retry arrives.
 //!
-//! Memory only: a crash breaks the connections, and clients send what is unacknowledged in order.
+//! This state is not persisted: a crash closes all connections, and clients then resend their
+//! unacknowledged batches in order.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ use store_adapter::ids::{ProducerEpoch, ProducerId, Sequence};
 
 use super::BatchMeta;
 
-/// The most producers that are remembered; of those beyond it any sequence is taken, as in Kafka.
+/// Limit on tracked producers. Further producers may start at any sequence, as in Kafka.
 const PRODUCERS_MAX: usize = 65_536;
 
 #[derive(Debug, Clone, Copy)]
@@ -23,7 +24,8 @@ struct First {
 }
 
 impl First {
-    /// An earlier batch may arrive later, if it was first sent to another broker.
+    /// Whether to keep this batch rather than `other`. A lower sequence can arrive later, if it was
+    /// first sent to another broker.
     fn precedes(&self, other: Self) -> bool {
         self.epoch > other.epoch || (self.epoch == other.epoch && self.seq <= other.seq)
     }
@@ -33,13 +35,12 @@ impl First {
     }
 }
 
-/// What must come first.
+/// For each producer, the rejected batch whose retry must come first.
 #[derive(Debug, Default)]
 pub(super) struct Refused(BTreeMap<ProducerId, First>);
 
 impl Refused {
-    /// A batch of an unknown producer was refused. The first one of its epoch counts, for
-    /// `limit_ms`.
+    /// Records a rejected batch. The lowest sequence of the newest epoch is kept for `limit_ms`.
     pub(super) fn note(&mut self, batch: &BatchMeta, limit_ms: i64) {
         let first = First {
             epoch: batch.producer_epoch,
@@ -57,14 +58,14 @@ impl Refused {
         }
     }
 
-    /// Starts the producer's time limit again.
+    /// Restarts the producer's time limit.
     pub(super) fn renew(&mut self, batch: &BatchMeta) {
         if let Some(first) = self.0.get_mut(&batch.producer_id) {
             first.refused_ms = batch.append_ms;
         }
     }
 
-    /// Whether another batch must come before this one. Forgotten after `limit_ms`.
+    /// Whether an earlier batch, rejected less than `limit_ms` ago, must come before this one.
     pub(super) fn forbids(&self, batch: &BatchMeta, limit_ms: i64) -> bool {
         self.before(batch, limit_ms).is_some()
     }
@@ -76,12 +77,12 @@ impl Refused {
         (is_earlier && first.holds(batch, limit_ms)).then_some(first.seq)
     }
 
-    /// The log knows the producer now.
+    /// Stops tracking the producer, because its rejected batch needs no further retry.
     pub(super) fn known(&mut self, id: ProducerId) {
         self.0.remove(&id);
     }
 
-    /// Forgets what was refused `limit_ms` ago.
+    /// Drops rejections that are at least `limit_ms` old.
     pub(super) fn expire(&mut self, now_ms: i64, limit_ms: i64) {
         self.0
             .retain(|_, first| now_ms.saturating_sub(first.refused_ms) < limit_ms);

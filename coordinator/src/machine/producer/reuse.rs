@@ -2,7 +2,7 @@
 //!
 //! A client that aborts with a batch unacknowledged may give that batch's sequence numbers to its
 //! next records, in the same epoch. If the first batch was stored, the new one looks like a retry.
-//! See `docs/decisions/0027-a-sequence-reused-after-an-abort-is-rejected.md`.
+//! `INV-T5` keeps such records from being acknowledged as duplicates and lost.
 
 use store_adapter::fault::{Flaw, has_flaw};
 use store_adapter::ids::Sequence;
@@ -42,7 +42,7 @@ impl ProducerStates {
             return false;
         };
         let offset = stored.base_offset;
-        // The index drops transactions below the log's start, but the producer outlives them.
+        // The index drops transactions below the log start offset, but the producer outlives them.
         self.txns.is_aborted(batch.producer_id, offset)
             || (offset < self.log_start_offset && last_ended_by_abort(entry, offset))
     }

@@ -1,12 +1,12 @@
-//! All producers of one partition: durable part, queued tail, open transactions.
+//! The state of all producers of one partition: durable state, queued tail and open transactions.
 //!
-//! - INV-P1: durable state changes only by a batch that is durable ([`ProducerStates::replay`],
-//!   [`ProducerStates::commit_through`]); dropping the tail leaves exactly the durable state.
-//! - INV-P2: a batch is classified against the state that the tail will have made, so the five of
-//!   a window are the last five of durable and queued batches together.
+//! - Only durable batches change durable state (`INV-P2`), in [`ProducerStates::replay`] and
+//!   [`ProducerStates::commit_through`]. Dropping the tail leaves exactly the durable state.
+//! - A batch is validated against the state that results once the tail is durable, so the
+//!   deduplication window covers the last five of the durable and queued batches together.
 //!
-//! The caller holds the partition's lock around every call. Producers are not limited in number
-//! (Kafka does not either): expiry is the bound. The tail is bounded by who admits batches.
+//! The caller holds the partition lock during every call (`INV-P1`) and bounds the tail. As in
+//! Kafka, only expiry limits the number of producers.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -18,7 +18,7 @@ use super::refused::Refused;
 use super::txn_index::{AbortedTxn, TxnIndex};
 use super::{BatchMeta, Duplicate, IMPORTED_MS, MarkerInfo, MarkerVerdict, Verdict};
 
-/// A batch of the log by which a snapshot proves that it belongs to it.
+/// Identifies a batch, so that a snapshot can be checked against its log (`INV-P4`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchProof {
     /// Its first offset.
@@ -27,14 +27,14 @@ pub struct BatchProof {
     pub crc: u32,
 }
 
-/// Durable state as plain values: what snapshots hold.
+/// A copy of the durable state, as stored in snapshots.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Image {
     /// Producers, in order of their ids.
     pub entries: BTreeMap<ProducerId, ProducerEntry>,
     /// Aborted transactions, in order of their markers.
     pub aborted: Vec<AbortedTxn>,
-    /// Offset behind the last batch that the state covers.
+    /// Offset after the last batch that the state covers.
     pub log_end_offset: i64,
     /// The last batch that the state covers; `None` for an empty log.
     pub last_batch: Option<BatchProof>,
@@ -59,12 +59,12 @@ pub struct ProducerStates {
     tail: VecDeque<BatchMeta>,
     queued: BTreeMap<ProducerId, Queued>,
     refused: Refused,
-    /// Batches that got a retriable error because the partition could not be written, or that
-    /// got one and reuse a sequence number.
+    /// Batches that got a retriable error and either could not be written to the partition or reuse
+    /// a sequence number.
     pub(super) redirected: Refused,
 }
 
-/// How long such a rejection explains a gap: longer than requests stay in flight.
+/// How long a redirected batch explains a sequence gap: longer than requests stay in flight.
 pub(super) const REDIRECTED_MS: i64 = 10_000;
 
 impl ProducerStates {
@@ -74,7 +74,7 @@ impl ProducerStates {
         Self::restore(Image::default(), expiration_ms)
     }
 
-    /// The state of an image; [`Self::replay`] of what the log holds behind it completes it.
+    /// Restores an image. The caller must then [`Self::replay`] the log's later batches.
     pub fn restore(image: Image, expiration_ms: i64) -> Self {
         let open = image
             .entries
@@ -94,7 +94,7 @@ impl ProducerStates {
         }
     }
 
-    /// Takes over what `before`, an earlier state of the same log, refused.
+    /// Takes over the rejected batches tracked by `before`, an earlier state of the same log.
     pub fn remember_refusals(&mut self, before: &mut Self) {
         self.refused = std::mem::take(&mut before.refused);
         self.redirected = std::mem::take(&mut before.redirected);
@@ -110,22 +110,22 @@ impl ProducerStates {
         }
     }
 
-    /// Offset behind the last durable batch that was applied: where replay goes on.
+    /// Offset after the last applied durable batch. Replay resumes here.
     pub fn log_end_offset(&self) -> i64 {
         self.log_end_offset
     }
 
-    /// Queued batches.
+    /// Number of queued batches.
     pub fn tail_len(&self) -> usize {
         self.tail.len()
     }
 
-    /// Durable producers, in order of their ids. Expired ones count until [`Self::expire`].
+    /// Durable producers, ordered by ID. Includes expired ones until [`Self::expire`] runs.
     pub fn producers(&self) -> impl Iterator<Item = (ProducerId, &ProducerEntry)> {
         self.durable.iter().map(|(id, entry)| (*id, entry))
     }
 
-    /// What is durable of one producer. An expired one counts until [`Self::expire`].
+    /// One producer's durable state. Returns an expired one until [`Self::expire`] runs.
     pub fn producer(&self, id: ProducerId) -> Option<&ProducerEntry> {
         self.durable.get(&id)
     }
@@ -135,8 +135,8 @@ impl ProducerStates {
         self.txns.open()
     }
 
-    /// Judges a data batch of a client against durable state and queued tail. Its offsets are not
-    /// looked at; its `append_ms` decides whether the producer has expired.
+    /// Validates a client's data batch against the durable state and the queued tail. Ignores the
+    /// batch's offsets. Its `append_ms` decides whether the producer has expired.
     pub fn classify(&self, batch: &BatchMeta) -> Verdict {
         let id = batch.producer_id;
         if batch.is_control || id.0 < -1 {
@@ -191,8 +191,8 @@ impl ProducerStates {
         self.queued.contains_key(&id)
     }
 
-    /// Whether a transactional batch goes on in a transaction that its session has open here, by a
-    /// durable or a queued batch.
+    /// Whether a durable or queued batch has already opened a transaction on this partition for the
+    /// batch's producer and epoch.
     pub fn is_in_txn(&self, batch: &BatchMeta) -> bool {
         let entry = self.projected(batch.producer_id, batch.append_ms);
         entry.is_some_and(|entry| {
@@ -200,8 +200,8 @@ impl ProducerStates {
         })
     }
 
-    /// Whether the coordinator has to be asked before a transactional batch may be taken: it is in
-    /// no open transaction, and is either new or matches an aborted batch.
+    /// Whether a transactional batch must be verified with the coordinator: it is in no open
+    /// transaction, and is either new or matches an aborted batch.
     pub fn wants_verification(&self, batch: &BatchMeta) -> bool {
         if !batch.is_transactional || self.is_in_txn(batch) {
             return false;
@@ -213,18 +213,21 @@ impl ProducerStates {
         }
     }
 
-    /// Whether the transaction of this number, to which the coordinator counts a batch, is ended
-    /// here, by a durable or a queued marker: it is not to be opened again.
+    /// Whether a durable or queued marker has ended transaction `txn_seq`, which the coordinator
+    /// reported for this batch. That transaction must not be reopened (`INV-T3`).
     pub fn has_ended(&self, batch: &BatchMeta, txn_seq: u64) -> bool {
         let entry = self.projected(batch.producer_id, batch.append_ms);
         let last = entry.and_then(|entry| entry.last_marker);
         last.is_some_and(|last| last.covers(batch.producer_epoch, txn_seq))
     }
 
-    /// Judges a marker against durable state and queued tail: number, epoch, coordinator epoch, as
-    /// `ProducerAppendInfo` of Kafka orders the latter two. The coordinator epoch is that of one
-    /// without a number only: whoever numbers decides once, in a file that has one owner, and what
-    /// an administrator put in must not stop it.
+    /// Validates a marker against the durable state and the queued tail. Checks the transaction
+    /// number, then the producer epoch and coordinator epoch in the order of Kafka's
+    /// `ProducerAppendInfo`.
+    ///
+    /// The coordinator epoch is checked only if the marker has no transaction number. A numbered
+    /// transaction is decided once, in a file with one owner, and a marker written by an
+    /// administrator must not block it.
     pub fn judge_marker(
         &self,
         id: ProducerId,
@@ -252,9 +255,9 @@ impl ProducerStates {
         }
     }
 
-    /// Puts a batch that was accepted, or a marker, behind the tail. Offsets are assigned, each
-    /// above the ones before. Batches without a producer id are queued too: a snapshot names the
-    /// last batch of the log whoever wrote it.
+    /// Appends an accepted batch or a marker to the tail. Its offsets must be assigned and above
+    /// all earlier ones. Batches without a producer ID are queued too, because a snapshot
+    /// identifies the log's last batch regardless of its producer.
     pub fn queue(&mut self, batch: BatchMeta) {
         if planted(Fault::WindowBeforeCommit) {
             self.apply(&batch);
@@ -274,7 +277,7 @@ impl ProducerStates {
         self.tail.push_back(batch);
     }
 
-    /// The log is durable through `last_offset`: queued batches up to there become durable state.
+    /// Applies the queued batches up to `last_offset`, which are now durable (`INV-P2`).
     pub fn commit_through(&mut self, last_offset: i64) {
         while let Some(batch) = self
             .tail
@@ -290,8 +293,8 @@ impl ProducerStates {
         }
     }
 
-    /// A commit failed or is uncertain: nothing that was queued counts. What the log turns out to
-    /// hold behind [`Self::log_end_offset`] is replayed before the next batch is classified.
+    /// Discards all queued batches after a failed or uncertain write (`INV-P3`). The caller must
+    /// replay the log from [`Self::log_end_offset`] before it classifies another batch.
     pub fn drop_tail(&mut self) {
         self.queued.clear();
         for batch in std::mem::take(&mut self.tail) {
@@ -299,8 +302,9 @@ impl ProducerStates {
         }
     }
 
-    /// A data batch of a client was refused with an answer that makes it come again. Until it
-    /// does, no later one of a producer without state is taken in its place.
+    /// Records that a client's data batch was rejected with a retriable error. If the producer is
+    /// unknown, its later batches are rejected until the retry arrives. A batch that reuses an
+    /// aborted sequence number is recorded for [`Self::follows_reuse`].
     pub fn refuse(&mut self, batch: &BatchMeta) {
         let data = has_state(batch) && !batch.is_control && batch.first_seq.0 >= 0;
         if data && self.projected(batch.producer_id, batch.append_ms).is_none() {
@@ -337,8 +341,8 @@ impl ProducerStates {
         self.redirected.forbids(batch, REDIRECTED_MS)
     }
 
-    /// Takes a durable batch of the log. Never refuses. Batches come in order of offsets; one that
-    /// is covered already changes nothing. The tail must be empty.
+    /// Applies a durable batch from the log, without validation. Batches must come in offset order,
+    /// and one that was already applied is ignored. The tail must be empty.
     pub fn replay(&mut self, batch: &BatchMeta) {
         if batch.last_offset >= self.log_end_offset {
             self.cover(batch);
@@ -356,8 +360,8 @@ impl ProducerStates {
             .retain(|id, entry| queued.contains_key(id) || !entry.is_expired(now_ms, limit_ms));
     }
 
-    /// The log now starts at `log_start_offset`; also to be said after [`Self::restore`].
-    /// Producers stay (KIP-360); aborted transactions below it go.
+    /// Advances the log start offset; call it after [`Self::restore`] too. Drops the aborted
+    /// transactions below that offset, but keeps producers (KIP-360).
     pub fn trim(&mut self, log_start_offset: i64) {
         self.log_start_offset = self.log_start_offset.max(log_start_offset);
         self.log_end_offset = self.log_end_offset.max(log_start_offset);
@@ -395,24 +399,25 @@ impl ProducerStates {
         self.txns.all_aborted()
     }
 
-    /// Forgets aborted transactions of which no record is left, by the offsets of their markers;
-    /// how many it were. A reader that knew of one would hide what its producer wrote later, once
-    /// the marker is gone too.
+    /// Drops aborted transactions that have no records left, given their marker offsets, and
+    /// returns how many. Otherwise, once the marker is removed too, a consumer would skip the
+    /// producer's later records.
     pub fn forget_aborted(&mut self, markers: &BTreeSet<i64>) -> usize {
         self.txns.forget(markers)
     }
 
-    /// The last stable offset: the first offset of the earliest open transaction, or the high
-    /// watermark; never below the log's start. `high_watermark` is the durable end that the last
-    /// [`Self::commit_through`] or [`Self::replay`] reached, so a transaction that a queued marker
-    /// will end is still open here and one that a queued batch will open lies behind it.
+    /// The last stable offset: the first offset of the earliest open transaction, or else the high
+    /// watermark, and never below the log start offset.
+    ///
+    /// `high_watermark` is the durable end reached by the last [`Self::commit_through`] or
+    /// [`Self::replay`]. A transaction whose marker is only queued is therefore still open, and one
+    /// whose first batch is only queued starts at or after the high watermark.
     pub fn last_stable_offset(&self, high_watermark: i64) -> i64 {
         let first_open = self.txns.first_open().unwrap_or(high_watermark);
         first_open.max(self.log_start_offset).min(high_watermark)
     }
 
-    /// The aborted transactions that a read_committed reader of `from..upto` must know, in order
-    /// of first offsets.
+    /// The aborted transactions for a read_committed fetch of `from..upto`, by first offset.
     pub fn aborted(&self, from: i64, upto: i64) -> Vec<AbortedTxn> {
         self.txns.aborted(from, upto)
     }
@@ -425,7 +430,7 @@ impl ProducerStates {
             .filter(|entry| !entry.is_expired(now_ms, self.expiration_ms))
     }
 
-    /// One batch of `id` has left the tail.
+    /// Counts one batch of `id` as removed from the tail.
     fn release(&mut self, id: ProducerId) {
         if let Some(queued) = self.queued.get_mut(&id) {
             queued.batches = queued.batches.saturating_sub(1);
@@ -435,7 +440,7 @@ impl ProducerStates {
         }
     }
 
-    /// The durable log now ends behind `batch`.
+    /// Records `batch` as the last durable batch.
     fn cover(&mut self, batch: &BatchMeta) {
         self.log_end_offset = batch.last_offset.saturating_add(1);
         self.last_batch = Some(BatchProof {
@@ -467,16 +472,15 @@ impl ProducerStates {
     }
 }
 
-/// Whether a batch concerns a producer at all: control records of unknown types do not, nor do
-/// ids without an epoch, which other systems let into a log.
+/// Whether a batch affects producer state. Control records of unknown types do not, nor do batches
+/// with a producer ID but no epoch, which other systems allow in a log.
 fn has_state(batch: &BatchMeta) -> bool {
     batch.producer_id.0 >= 0
         && batch.producer_epoch.0 >= 0
         && (!batch.is_control || batch.marker.is_some())
 }
 
-/// An expired producer begins anew, whether a sweep came by or not: state stays a function of the
-/// log.
+/// Resets an expired producer, so that state depends only on the log and not on when `expire` ran.
 fn renew_if_expired(entry: &mut ProducerEntry, batch: &BatchMeta, limit_ms: i64) {
     if entry.is_expired(batch.append_ms, limit_ms) {
         *entry = ProducerEntry::new(batch);

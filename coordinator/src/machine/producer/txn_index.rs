@@ -1,4 +1,4 @@
-//! Open and aborted transactions of one partition, of its durable log only.
+//! Index of the open and aborted transactions in one partition's durable log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,15 +13,15 @@ pub struct AbortedTxn {
     pub first_offset: i64,
     /// Offset of its marker.
     pub last_offset: i64,
-    /// First offset of the earliest transaction that was still open behind the marker, or the
-    /// offset behind the marker: later entries begin at or behind it. `None` when unknown.
+    /// The last stable offset just after the marker. Later entries begin at or after it, so a
+    /// search can stop here. `None` if unknown.
     pub last_stable_offset: Option<i64>,
 }
 
 /// Open transactions by first offset, and aborted ones in order of their markers.
 ///
-/// The aborted list grows with the aborted transactions that the log still holds (40 bytes each)
-/// and shrinks with the log's start.
+/// The aborted list takes 40 bytes for each aborted transaction in the log, and shrinks as the log
+/// start offset advances.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TxnIndex {
     open: BTreeMap<i64, ProducerId>,
@@ -29,7 +29,7 @@ pub struct TxnIndex {
 }
 
 impl TxnIndex {
-    /// An index of these. `open` is (first offset, producer); `aborted` is in order of markers.
+    /// `open` yields (first offset, producer). `aborted` must be ordered by marker offset.
     pub(super) fn new(
         open: impl IntoIterator<Item = (i64, ProducerId)>,
         aborted: Vec<AbortedTxn>,
@@ -61,7 +61,7 @@ impl TxnIndex {
         self.open.insert(first_offset, producer_id);
     }
 
-    /// Forgets an open transaction of which no record is left.
+    /// Drops an open transaction that has no records left.
     pub(super) fn discard(&mut self, first_offset: i64) {
         self.open.remove(&first_offset);
     }
@@ -87,7 +87,7 @@ impl TxnIndex {
         });
     }
 
-    /// Forgets aborted transactions by the offsets of their markers; how many it were.
+    /// Drops the aborted transactions with these marker offsets, and returns how many.
     pub(super) fn forget(&mut self, markers: &BTreeSet<i64>) -> usize {
         let before = self.aborted.len();
         self.aborted
@@ -95,7 +95,7 @@ impl TxnIndex {
         before - self.aborted.len()
     }
 
-    /// Forgets aborted transactions that lie wholly below `log_start`.
+    /// Drops aborted transactions that are entirely below `log_start`.
     pub(super) fn trim(&mut self, log_start: i64) {
         let below = self
             .aborted
@@ -117,8 +117,8 @@ impl TxnIndex {
         false
     }
 
-    /// The aborted transactions that a reader of `from..upto` must know: those whose marker is at
-    /// or behind `from` and whose first record is below `upto`. In order of first offsets.
+    /// The aborted transactions that overlap `from..upto`, by first offset: their marker is at or
+    /// after `from`, and their first record is below `upto`.
     pub fn aborted(&self, from: i64, upto: i64) -> Vec<AbortedTxn> {
         let begin = self.aborted.partition_point(|txn| txn.last_offset < from);
         let mut found = Vec::new();

@@ -1,11 +1,11 @@
-//! The last batches of one producer at its present epoch, oldest first. `ProducerStateEntry` of
-//! Kafka keeps the same five.
+//! The deduplication window: a producer's last five batches in its current epoch, as in Kafka's
+//! `ProducerStateEntry`.
 
 use store_adapter::ids::Sequence;
 
 use super::BatchMeta;
 
-/// Batches that a window holds.
+/// Maximum number of batches in a window.
 pub const WINDOW_LEN: usize = 5;
 
 /// One accepted data batch.
@@ -35,7 +35,7 @@ impl BatchMetadata {
         timestamp: -1,
     };
 
-    /// What the window keeps of `batch`.
+    /// Extracts the fields that the window stores.
     pub fn of(batch: &BatchMeta) -> Self {
         let delta = batch.last_offset.saturating_sub(batch.base_offset);
         Self {
@@ -58,7 +58,7 @@ impl BatchMetadata {
 /// At most [`WINDOW_LEN`] batches, without an allocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Window {
-    // Slots from `len` on hold `BatchMetadata::NONE`, so equality is that of the batches.
+    // Unused slots hold `BatchMetadata::NONE`, so the derived equality is correct.
     batches: [BatchMetadata; WINDOW_LEN],
     len: u8,
 }
@@ -85,8 +85,8 @@ impl Window {
         self.batches().last().map(|batch| batch.last_seq)
     }
 
-    /// The batch whose first and last sequence are exactly these. After 2^31 records both can
-    /// come again; the newest is meant then.
+    /// The batch with exactly this first and last sequence. Sequences wrap after 2^31 records, so
+    /// the newest match wins.
     pub fn find(&self, first_seq: Sequence, last_seq: Sequence) -> Option<&BatchMetadata> {
         self.batches()
             .iter()
@@ -94,7 +94,7 @@ impl Window {
             .find(|batch| batch.first_seq == first_seq && batch.last_seq == last_seq)
     }
 
-    /// Takes a batch; the oldest leaves a full window.
+    /// Adds a batch, and evicts the oldest if the window is full.
     pub fn push(&mut self, batch: BatchMetadata) {
         if usize::from(self.len) == WINDOW_LEN {
             self.batches.rotate_left(1);

@@ -1,4 +1,4 @@
-//! The io task that writes the own file and reads those of others.
+//! The I/O task that writes this broker's fence file and reads those of the other brokers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,31 +14,31 @@ use crate::volume::format::FencesFile;
 
 type Reply = oneshot::Sender<Result<(), FenceFileError>>;
 
-/// Publications that share a write, at most.
+/// Maximum number of requests that share one write.
 const TAKE: usize = 1024;
 
-/// What the task is asked for.
+/// A request to the task.
 #[derive(Debug)]
 pub(super) enum Ask {
     Publish(Vec<Fence>, Reply),
-    /// Drops what has expired, if it is told who uses what.
+    /// Rereads the files. With a `LastUse`, also drops expired fences.
     Poll(Option<Arc<dyn LastUse>>, Reply),
 }
 
-/// The io task.
+/// The state of the I/O task.
 #[derive(Debug)]
 pub(super) struct Keeper {
     clock: Arc<dyn Clock>,
     files: Arc<dyn FenceFiles>,
     table: Arc<FenceTable>,
     expiration_ms: i64,
-    /// The most fences of the own file.
+    /// Maximum number of fences in this broker's file.
     fences_max: usize,
-    /// Whether what was asked for last has failed.
+    /// Whether the last request failed.
     failing: Arc<AtomicBool>,
-    /// What the own file holds; `None` before the first read and after a failure.
+    /// The content of this broker's file; `None` before the first read and after a failure.
     own: Option<FencesFile>,
-    /// A replace failed: what is read may not be durable, and is written again.
+    /// The last write failed, so the file's content may not be durable and must be rewritten.
     unsure: bool,
     others: Vec<(BrokerId, Arc<FencesFile>)>,
 }
@@ -65,7 +65,7 @@ impl Keeper {
         }
     }
 
-    /// Serves until nobody can ask any more.
+    /// Serves requests until every sender is dropped.
     pub(super) async fn run(mut self, mut asked: mpsc::UnboundedReceiver<Ask>) {
         let mut asks = Vec::new();
         while asked.recv_many(&mut asks, TAKE).await > 0 {
@@ -126,7 +126,7 @@ impl Keeper {
         };
         let mut all = BTreeMap::new();
         if self.own.is_none() {
-            // What was in force of the own file stays until it can be read again.
+            // Keep the current fences in effect until this broker's file can be read again.
             all.extend(
                 self.table
                     .list()
@@ -146,8 +146,8 @@ impl Keeper {
         outcome
     }
 
-    /// Drops what nobody has used for long; whether there was any. Who uses what is asked only of
-    /// what was last known to be used that long ago.
+    /// Drops expired fences and returns whether there were any. Queries `uses` only for producers
+    /// whose last recorded use is older than the expiration time.
     fn expire(&self, own: &mut FencesFile, uses: &dyn LastUse) -> bool {
         let now_ms = self.clock.wall_ms();
         let before_ms = now_ms.saturating_sub(self.expiration_ms);
@@ -164,7 +164,7 @@ impl Keeper {
         own.expire(before_ms)
     }
 
-    /// The own file. Taken, so that after a failure it is read again.
+    /// Takes the cached file or reads it. The cache stays empty on failure, which forces a reread.
     async fn take_own(&mut self) -> Result<FencesFile, FenceFileError> {
         match self.own.take() {
             Some(own) => Ok(own),
@@ -172,7 +172,7 @@ impl Keeper {
         }
     }
 
-    /// Writes the own file, if anything of it is not durable.
+    /// Writes this broker's file if it changed or may not be durable, then caches it.
     async fn keep(&mut self, own: FencesFile, changed: bool) -> Result<(), FenceFileError> {
         if changed || self.unsure {
             self.unsure = true;
@@ -186,7 +186,7 @@ impl Keeper {
 
 fn answer(replies: Vec<Reply>, outcome: &Result<(), FenceFileError>) {
     for reply in replies {
-        // Whoever asked may have gone.
+        // The caller may have stopped waiting.
         reply.send(outcome.clone()).unwrap_or_default();
     }
 }

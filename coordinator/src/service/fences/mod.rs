@@ -1,9 +1,9 @@
-//! Fences: producers whose older sessions append nowhere any more.
+//! Producer fences. A fence makes every partition reject a producer's batches below an epoch.
 //!
-//! A broker publishes the fences that its transactional ids make in a file of its own, and knows
-//! those of every broker. One is in force here when its file is durable, and not before its
-//! publication is answered; elsewhere with the next look at the files. The table judges data
-//! batches only: it never changes what a partition knows of a producer, and never judges a marker.
+//! Each broker publishes the fences of its transactional IDs in its own file, and reads the files
+//! of all other brokers. A fence takes effect locally once the file is durable, before `publish`
+//! returns (`INV-T4`), and on other brokers at their next poll. Fences apply only to data batches,
+//! never to markers, and do not change a partition's producer state.
 
 mod keeper;
 mod table;
@@ -24,36 +24,37 @@ use crate::machine::txn::Fence;
 use crate::service::txns::{Done, FenceSink, PortError};
 use crate::volume::format::{FENCES_MAX, FencesFile};
 
-/// Why a file of fences was not read or replaced.
+/// Why a fence file could not be read or replaced.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum FenceFileError {
-    /// What the own file says is not to be believed; it was reported and is left as it is.
+    /// This broker's file is corrupt. It has been reported and is left unchanged.
     #[error("the producer fence file is corrupt: {0}")]
     Damaged(String),
-    /// Not reached, full, or owned by a later process by now. A replacement may have happened.
+    /// The volume is unreachable or full, or a newer process owns the file. The write may have been
+    /// applied.
     #[error("failed to access the producer fence file: {0}")]
     Unavailable(String),
 }
 
-/// `producer_fences/from-*.json`. Its futures are awaited in an io task only.
+/// Access to `producer_fences/from-*.json`. Await its futures only in an I/O task.
 pub trait FenceFiles: Send + Sync + Debug + 'static {
-    /// What this broker has published; empty if it never did.
+    /// Reads this broker's file; empty if it has never published a fence.
     fn own(&self) -> BoxFuture<'_, Result<FencesFile, FenceFileError>>;
-    /// Replaces it; durable when it returns `Ok`.
+    /// Replaces this broker's file, which is durable on `Ok`.
     fn replace<'a>(&'a self, file: &'a FencesFile) -> BoxFuture<'a, Result<(), FenceFileError>>;
-    /// What the other brokers have published. Of a file that can't be read or believed, what it
-    /// said before.
+    /// Reads the other brokers' files. For an unreadable or corrupt file, returns its last known
+    /// content.
     fn others(&self) -> BoxFuture<'_, Vec<(BrokerId, Arc<FencesFile>)>>;
 }
 
-/// Knows who uses producer ids.
+/// Reports when producer IDs were last used.
 pub trait LastUse: Send + Sync + Debug + 'static {
-    /// When those of `producers` that a transactional id has were used last, ms since the Unix
-    /// epoch; `None` while that can't be said. Never waits.
+    /// The last use, in ms since the Unix epoch, of each of `producers` that belongs to a
+    /// transactional ID; `None` if that is currently unknown. Never blocks.
     fn last_use(&self, producers: &BTreeSet<ProducerId>) -> Option<BTreeMap<ProducerId, i64>>;
 }
 
-/// The service; clones share it. When the last one is dropped its io task ends.
+/// A shared handle to the fence service. Dropping the last clone ends its I/O task.
 #[derive(Debug, Clone)]
 pub struct Fences {
     table: Arc<FenceTable>,
@@ -62,13 +63,13 @@ pub struct Fences {
 }
 
 impl Fences {
-    /// Starts the service. A fence that nobody has used for `expiration_ms`
-    /// (`producer.id.expiration.ms`) is dropped: its producer id has expired everywhere.
+    /// Starts the service. A fence whose producer has been idle for `expiration_ms`
+    /// (`producer.id.expiration.ms`) is dropped, because the ID has expired on every partition.
     pub fn start(env: &Env, files: Arc<dyn FenceFiles>, expiration_ms: i64) -> Self {
         Self::start_bounded(env, files, expiration_ms, FENCES_MAX)
     }
 
-    /// The same with at most `fences_max` fences of the own, of which the oldest give way.
+    /// Like `start`, but drops this broker's oldest fences when it has more than `fences_max`.
     fn start_bounded(
         env: &Env,
         files: Arc<dyn FenceFiles>,
@@ -95,33 +96,35 @@ impl Fences {
         }
     }
 
-    /// What is in force here.
+    /// The fences in effect on this broker.
     pub fn table(&self) -> &Arc<FenceTable> {
         &self.table
     }
 
-    /// Reads every file that has changed.
+    /// Reads every fence file that has changed.
     ///
     /// # Errors
-    /// Where the own file is damaged, or can't be read or replaced; of the others all is in force.
+    /// If this broker's file is corrupt, or cannot be read or replaced. The other brokers' fences
+    /// still take effect.
     pub async fn load(&self) -> Result<(), FenceFileError> {
         self.ask(|reply| Ask::Poll(None, reply)).await
     }
 
-    /// The same, and drops what has expired: it was raised that long ago, and the transactional id
-    /// of this broker that has the producer, if one has, was used that long ago too.
+    /// Like [`Fences::load`], but also drops expired fences. A fence expires when it was last
+    /// raised, and its local transactional ID (if any) last used, over `expiration_ms` ago.
     ///
     /// # Errors
-    /// As [`Fences::load`].
+    /// See [`Fences::load`].
     pub async fn poll(&self, uses: Arc<dyn LastUse>) -> Result<(), FenceFileError> {
         self.ask(|reply| Ask::Poll(Some(uses), reply)).await
     }
 
-    /// Publishes fences: durable and in force here when it returns. All that are published
-    /// meanwhile share a write.
+    /// Publishes fences. On success they are durable and in effect on this broker. Concurrent calls
+    /// share one write.
     ///
     /// # Errors
-    /// Where the own file is damaged, or can't be read or replaced; it may have been replaced.
+    /// If this broker's file is corrupt, or cannot be read or replaced. The write may have been
+    /// applied.
     pub async fn publish(&self, fences: Vec<Fence>) -> Result<(), FenceFileError> {
         self.ask(|reply| Ask::Publish(fences, reply)).await
     }
@@ -142,7 +145,7 @@ impl FenceSink for Fences {
         if !self.failing.load(Ordering::Relaxed) {
             return Box::pin(std::future::ready(Ok(())));
         }
-        // It may be well again.
+        // An empty publish checks whether the file is accessible again.
         FenceSink::publish(self, Vec::new())
     }
 

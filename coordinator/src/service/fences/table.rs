@@ -1,4 +1,4 @@
-//! The fences in force: looked at by every data batch of a producer.
+//! The in-memory table of fences, checked for every data batch that has a producer ID.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,16 +8,16 @@ use store_adapter::ids::{ProducerEpoch, ProducerId};
 
 use crate::machine::txn::Fence;
 
-/// By producer, the lowest epoch that is not refused.
+/// The lowest accepted epoch of each fenced producer.
 #[derive(Debug, Default)]
 pub struct FenceTable {
     epochs: RwLock<BTreeMap<ProducerId, ProducerEpoch>>,
-    /// Whether there are any: most brokers have none, and their batches pass without the lock.
+    /// Whether the table has entries. On most brokers it has none, so batches skip the lock.
     any: AtomicBool,
 }
 
 impl FenceTable {
-    /// Whether a data batch of this producer and epoch is refused.
+    /// Whether a data batch of this producer and epoch must be rejected.
     pub fn is_stale(&self, id: ProducerId, epoch: ProducerEpoch) -> bool {
         if id.0 < 0 || !self.any.load(Ordering::Acquire) {
             return false;
@@ -36,7 +36,7 @@ impl FenceTable {
         epochs.iter().map(fence).collect()
     }
 
-    /// Puts fences into force; one that is higher already stays.
+    /// Adds fences. An existing fence with a higher epoch is kept.
     pub fn raise(&self, fences: impl IntoIterator<Item = Fence>) {
         let mut epochs = self.epochs.write();
         for fence in fences {
@@ -46,13 +46,13 @@ impl FenceTable {
         self.any.store(!epochs.is_empty(), Ordering::Release);
     }
 
-    /// Puts exactly these into force.
+    /// Replaces all fences.
     pub(super) fn replace(&self, all: BTreeMap<ProducerId, ProducerEpoch>) {
         let mut epochs = self.epochs.write();
         self.any.store(!all.is_empty(), Ordering::Release);
         let before = std::mem::replace(&mut *epochs, all);
         drop(epochs);
-        // Freed where no batch waits for it.
+        // Free the old map outside the lock, so that no batch waits for it.
         drop(before);
     }
 }

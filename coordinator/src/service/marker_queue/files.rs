@@ -1,4 +1,4 @@
-//! The files of marker queues, as the service needs them.
+//! The file operations that the marker queue service needs.
 
 use std::fmt::Debug;
 
@@ -8,36 +8,36 @@ use store_adapter::runtime::BoxFuture;
 use super::Received;
 use crate::volume::format::MarkerQueueFile;
 
-/// Why a file of a queue was not written, read, renamed or removed.
+/// Why a marker queue file could not be written, read, renamed or removed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum QueueFileError {
     /// Another process owns the slot of the transactional id.
     #[error("another broker process owns the transaction slot")]
     Stale,
-    /// The name is taken by an entry of another transaction, which was reported.
+    /// An entry of another transaction has the same file name. The conflict has been reported.
     #[error(
         "cannot queue markers for transaction {txn_seq:?}: the entry belongs to transaction \
          {found:?}"
     )]
     Taken {
-        /// The number of the one that is there.
+        /// Transaction number of the existing entry.
         found: Option<u64>,
-        /// The number of the one that was to be put.
+        /// Transaction number of the new entry.
         txn_seq: Option<u64>,
     },
-    /// The broker has not carried out yet what it was asked for before. What it need not do any
-    /// more was taken back; the rest is to be put when it has.
+    /// The receiver has not applied the existing entry yet. Work that it no longer needs to do was
+    /// removed from that entry. Retry the new work after the receiver is done.
     #[error("the target broker has not yet processed the previous marker queue entry")]
     Waits,
-    /// It failed, or may have happened.
+    /// An I/O error. The operation may have been applied.
     #[error("failed to access the marker queue: {0}")]
     Unavailable(String),
 }
 
-/// What names an entry.
+/// The parts of an entry's path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct QueueName {
-    /// Whose queue it is in.
+    /// The receiving broker.
     pub to: BrokerId,
     /// The producer.
     pub pid: ProducerId,
@@ -45,15 +45,15 @@ pub struct QueueName {
     pub record_epoch: ProducerEpoch,
 }
 
-/// What became of an entry.
+/// The status of a queue entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Standing {
-    /// It waits for the receiver.
+    /// The receiver has not applied the entry yet.
     Queued,
-    /// The receiver has carried out what this file asks for, which may be less.
+    /// The receiver has applied the work in this file, which may be only part of the pending work.
     Done(Box<MarkerQueueFile>),
-    /// It is not there, asks for something else, or is damaged or another, which was reported: it
-    /// is to be put again.
+    /// The entry must be rewritten. It is absent, lists different work, is corrupt or belongs to
+    /// another transaction. The last two cases have been reported.
     Missing,
 }
 
@@ -62,28 +62,28 @@ pub enum Standing {
 pub struct Stray {
     /// The name of the entry.
     pub name: QueueName,
-    /// For a done file, the number in its name.
+    /// For a done file, the transaction number in its name.
     pub done: Option<u64>,
-    /// The content; `None` if it can't be understood.
+    /// The content; `None` if it cannot be parsed.
     pub file: Option<MarkerQueueFile>,
 }
 
-/// `marker_queue/*`. Its futures are awaited in an io task only.
+/// Access to `marker_queue/*`. Await its futures only in an I/O task.
 pub trait QueueFiles: Send + Sync + Debug + 'static {
-    /// Puts an entry into a queue, over one of the same decision; durable when it returns `Ok`. The
-    /// receiver renames whatever is there when it has carried out what it read: so an entry is
-    /// replaced only by one that asks for no more.
+    /// Durably writes an entry, replacing one with the same decision. A replacement never adds
+    /// work, because the receiver applies the version it read but renames the current file.
     fn put<'a>(
         &'a self,
         name: QueueName,
         entry: &'a MarkerQueueFile,
     ) -> BoxFuture<'a, Result<(), QueueFileError>>;
-    /// The entries of the own queue.
+    /// The entries in this broker's queue.
     fn received(&self) -> BoxFuture<'_, Result<Vec<Received>, QueueFileError>>;
-    /// Renames an entry of the own queue that was carried out to its done file, durably; one
-    /// without a number, which nobody waits for, is removed. One that asks for more by now is left.
+    /// Durably renames an applied entry in this broker's queue to its done file. An entry without a
+    /// transaction number is removed instead, because no coordinator waits for it. An entry that
+    /// has gained work since it was read is left in place.
     fn done<'a>(&'a self, one: &'a Received) -> BoxFuture<'a, Result<(), QueueFileError>>;
-    /// What became of an entry that is to ask for what `wanted` does. `txn_seq` is its number.
+    /// The status of the entry for transaction `txn_seq`, which should list the work in `wanted`.
     fn look<'a>(
         &'a self,
         name: QueueName,
@@ -98,6 +98,6 @@ pub trait QueueFiles: Send + Sync + Debug + 'static {
     ) -> BoxFuture<'_, Result<(), QueueFileError>>;
     /// Every entry and done file of every queue.
     fn all(&self) -> BoxFuture<'_, Result<Vec<Stray>, QueueFileError>>;
-    /// Removes one of them.
+    /// Removes a file returned by [`Self::all`].
     fn remove<'a>(&'a self, stray: &'a Stray) -> BoxFuture<'a, Result<(), QueueFileError>>;
 }

@@ -1,11 +1,11 @@
-//! Marker queues: what brokers tell each other of decided transactions, as files.
+//! Marker queues: files that deliver transaction decisions to other brokers.
 //!
-//! A coordinator puts an entry into the queue of a broker that leads partitions of a decided
-//! transaction, or has groups of it. The receiver carries it out and renames the entry to a done
-//! file, by which the coordinator learns of it; nothing is concluded from a file that is missing.
-//! Only the owner of the transactional id's slot makes and removes entries.
+//! The coordinator writes an entry to the queue of each broker that has partitions or groups of a
+//! decided transaction. The receiver applies the entry and acknowledges it by renaming it to a
+//! *done file*. A missing file is never an acknowledgement. Only the owner of the transactional
+//! ID's slot creates and removes entries.
 //!
-//! File work is done by a pool of io tasks. All work for one producer goes to the same task.
+//! A pool of I/O tasks accesses the files. All operations for one producer run on the same task.
 
 mod files;
 mod owner;
@@ -22,13 +22,13 @@ pub use self::owner::SettleError;
 use crate::service::txns::{Done, MarkerQueue, PortError};
 use crate::volume::format::MarkerQueueFile;
 
-/// Works on the files, in the io task.
+/// A file operation to run in an I/O task.
 type Work = Box<dyn FnOnce(Arc<dyn QueueFiles>) -> BoxFuture<'static, ()> + Send>;
 
-/// Io tasks for the entries of producers. One more lists directories.
+/// Number of I/O tasks (lanes) for per-producer operations. One extra task lists directories.
 const LANES: usize = 8;
 
-/// The service; clones share it. When the last one is dropped its io tasks end.
+/// A shared handle to the marker queue service. Dropping the last clone ends its I/O tasks.
 #[derive(Clone)]
 pub struct MarkerQueues {
     env: Env,
@@ -43,14 +43,14 @@ impl std::fmt::Debug for MarkerQueues {
     }
 }
 
-/// An entry of the own queue.
+/// An entry in this broker's queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Received {
-    /// The producer that names it.
+    /// The producer ID in the file name.
     pub pid: ProducerId,
     /// The epoch of the records.
     pub record_epoch: ProducerEpoch,
-    /// What is to be done.
+    /// The markers and offset decisions to apply.
     pub file: MarkerQueueFile,
 }
 
@@ -79,10 +79,11 @@ impl MarkerQueues {
         })
     }
 
-    /// Puts an entry into the queue of a broker; durable when it returns.
+    /// Durably writes an entry to a broker's queue.
     ///
     /// # Errors
-    /// See [`QueueFileError`]; [`QueueFileError::Waits`] passes when the broker has done its part.
+    /// See [`QueueFileError`]. [`QueueFileError::Waits`] clears once the receiver has applied the
+    /// existing entry.
     pub async fn put(&self, name: QueueName, entry: MarkerQueueFile) -> Result<(), QueueFileError> {
         self.run(Some(name.pid), async move |files| {
             files.put(name, &entry).await
@@ -90,8 +91,8 @@ impl MarkerQueues {
         .await
     }
 
-    /// The entries of the own queue, in the order in which they are to be carried out. Damaged
-    /// ones were reported and are left out: whoever made them makes them again.
+    /// The entries in this broker's queue, in the order to apply them. Corrupt entries are reported
+    /// and skipped; their coordinator rewrites them.
     ///
     /// # Errors
     /// If the queue can't be read.
@@ -103,20 +104,20 @@ impl MarkerQueues {
         Ok(received)
     }
 
-    /// Says that an entry of the own queue is carried out; durable when it returns.
+    /// Durably acknowledges that an entry in this broker's queue has been applied.
     ///
     /// # Errors
-    /// See [`QueueFileError`]; it may be said all the same.
+    /// See [`QueueFileError`]. The acknowledgement may have been stored anyway.
     pub async fn done(&self, one: &Received) -> Result<(), QueueFileError> {
         let one = one.clone();
         self.run(Some(one.pid), async move |files| files.done(&one).await)
             .await
     }
 
-    /// What became of an entry that is to be in a queue.
+    /// The status of the entry for transaction `txn_seq`, which should list the work in `wanted`.
     ///
     /// # Errors
-    /// If it could not be looked at.
+    /// If the queue cannot be read.
     pub async fn look(
         &self,
         name: QueueName,
@@ -129,7 +130,7 @@ impl MarkerQueues {
         .await
     }
 
-    /// Removes a done file whose message was taken.
+    /// Removes a done file after its acknowledgement has been recorded.
     ///
     /// # Errors
     /// See [`QueueFileError`].
@@ -148,7 +149,7 @@ impl MarkerQueues {
         self.run(None, async move |files| files.all().await).await
     }
 
-    /// Removes a file that nobody is owed any more.
+    /// Removes an obsolete entry or done file.
     ///
     /// # Errors
     /// See [`QueueFileError`].
@@ -172,7 +173,7 @@ impl MarkerQueues {
         let (reply, answer) = oneshot::channel();
         let work: Work = Box::new(move |files| {
             Box::pin(async move {
-                // Whoever asked may have gone.
+                // The caller may have stopped waiting.
                 drop(reply.send(work(files).await));
             })
         });

@@ -1,5 +1,5 @@
-//! The end of marker queues that puts entries: what other brokers have confirmed, what is missing,
-//! what nobody is owed any more.
+//! The coordinator's side of marker queues: records acknowledgements, rewrites missing entries and
+//! removes obsolete files.
 
 use store_adapter::fault::{Fault, planted};
 use store_adapter::ids::{BrokerId, ProducerId};
@@ -9,10 +9,10 @@ use super::{MarkerQueues, QueueFileError, QueueName, Standing};
 use crate::machine::txn::{EntryName, TxnError};
 use crate::service::txns::{OwedFile, Txns};
 
-/// Why what is owed of an id is not settled; it is tried again.
+/// Why a transactional ID's pending markers could not be reconciled. The attempt is retried.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SettleError {
-    /// The slot can't be answered for or written.
+    /// The transaction slot is unavailable or could not be written.
     #[error(transparent)]
     Txn(#[from] TxnError),
     /// A file could not be read, written or removed.
@@ -21,9 +21,9 @@ pub enum SettleError {
 }
 
 impl MarkerQueues {
-    /// Of an id that is owed something: drops what tombstones prove to be void, gives what has
-    /// moved to those who lead it now, takes what others have confirmed, and puts again what is
-    /// missing. `own` is this broker.
+    /// Reconciles the markers of `id` that are pending on other brokers. Drops those for deleted
+    /// topics, reroutes those whose partition or group has moved, records acknowledgements and
+    /// rewrites missing entries. `own` is this broker.
     pub async fn settle(
         &self,
         txns: &Txns,
@@ -45,7 +45,7 @@ impl MarkerQueues {
     ) -> Result<(), SettleError> {
         txns.forget_deleted(id, is_deleted).await?;
         txns.reroute(id, own).await?;
-        // One queue that can't be read or written holds nobody else up.
+        // A failing queue must not block the other queues.
         let mut outcome = Ok(());
         for owed in txns.owed_entries(id)? {
             let settled = self.settle_entry(txns, id, owed).await;
@@ -78,10 +78,11 @@ impl MarkerQueues {
                 pid: name.pid,
                 record_epoch: name.record_epoch,
             };
-            // Durable before the file goes: who finds neither would put the entry again.
+            // Persist the acknowledgement first. Otherwise a crash in between would cause the entry
+            // to be rewritten.
             txns.confirm(id, &of, txn_seq, &done.asked()).await?;
             self.remove_done(name, txn_seq).await?;
-            // What the broker was given since is still owed.
+            // Work assigned to the broker after it read the entry is still pending.
             let mut left = txns.owed_entries(id)?.into_iter();
             let same = |left: &OwedFile| {
                 left.txn_seq == txn_seq
@@ -115,7 +116,7 @@ impl MarkerQueues {
         Ok(())
     }
 
-    /// Removes what nobody is owed any more: what a crash left between two steps.
+    /// Removes obsolete entries and done files, which a crash between two steps can leave.
     ///
     /// # Errors
     /// If a queue can't be read, or a file not removed.

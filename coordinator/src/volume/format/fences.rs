@@ -1,4 +1,4 @@
-//! `producer_fences/from-kaas-<id>.json`: the epochs below which producers are refused everywhere.
+//! `producer_fences/from-kaas-<id>.json`: the epochs below which all brokers reject producers.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,27 +9,26 @@ use store_adapter::ids::ProducerId;
 
 use super::{Extra, Format};
 
-/// The most fences of one broker: of as many the file is half as long as is read.
+/// Maximum number of fences per broker. A file with this many is about half of `LEN_MAX`.
 pub const FENCES_MAX: usize = 1 << 19;
 
-/// The key beside the fences that says when each was last used. Older readers skip it.
+/// The top-level key that holds each fence's time of last use. Older readers skip it.
 const SEEN: &str = "+seenMs";
 
-/// The file.
+/// The fences that one broker has published.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Deserialize)]
 #[serde(try_from = "Extra")]
 pub struct FencesFile {
     /// By producer id, the lowest epoch that is not fenced.
     pub fences: BTreeMap<i64, i16>,
-    /// When it was last used, ms since the Unix epoch; absent on older volumes.
+    /// By producer ID, the time of last use, ms since the Unix epoch; absent on older volumes.
     pub seen_ms: BTreeMap<i64, i64>,
-    /// What is under keys that are no producer ids.
+    /// Unknown keys that are not producer IDs.
     pub extra: Extra,
 }
 
 impl FencesFile {
-    /// Fences what is below `epoch`, unless a higher epoch is fenced already. Whether anything
-    /// became fenced that was not.
+    /// Fences the producer's epochs below `epoch`. Returns whether the fence was added or raised.
     pub fn raise(&mut self, pid: i64, epoch: i16, now_ms: i64) -> bool {
         let known = self.fences.get(&pid).copied();
         if known.is_some_and(|known| known >= epoch) {
@@ -41,7 +40,7 @@ impl FencesFile {
         true
     }
 
-    /// A producer that is fenced was used. Not worth a write: it can be asked for again.
+    /// Records a use of a fenced producer. This needs no write, since it can be queried again.
     pub fn touch(&mut self, pid: i64, at_ms: i64) {
         if self.fences.contains_key(&pid) {
             let seen = self.seen_ms.entry(pid).or_insert(at_ms);
@@ -49,7 +48,7 @@ impl FencesFile {
         }
     }
 
-    /// Drops the oldest where there are more than `max`, down to seven eighths of it; how many.
+    /// If there are over `max` fences, drops the oldest down to 7/8 of `max`. Returns how many.
     pub fn keep_newest(&mut self, max: usize) -> usize {
         if self.fences.len() <= max {
             return 0;
@@ -68,8 +67,8 @@ impl FencesFile {
         dropped
     }
 
-    /// The producers that were last used before `before_ms`, as far as the file knows. Those that
-    /// are not dated are dated `now_ms`.
+    /// The producers whose last recorded use is before `before_ms`. Fences without a timestamp get
+    /// `now_ms`.
     pub fn unused_since(&mut self, before_ms: i64, now_ms: i64) -> BTreeSet<ProducerId> {
         let mut old = BTreeSet::new();
         for pid in self.fences.keys() {
@@ -80,7 +79,7 @@ impl FencesFile {
         old
     }
 
-    /// Drops fences that were last used before `before_ms`; whether there were any.
+    /// Drops fences last used before `before_ms`, and returns whether there were any.
     pub fn expire(&mut self, before_ms: i64) -> bool {
         let had = self.fences.len();
         let seen = &self.seen_ms;
@@ -131,14 +130,14 @@ impl TryFrom<Extra> for FencesFile {
     }
 }
 
-/// What the file has under a key.
+/// The value of a top-level key.
 enum Field<'a> {
     Epoch(i16),
     Seen(&'a BTreeMap<i64, i64>),
     Unknown(&'a Value),
 }
 
-/// The keys of producers, in the order of their text, as maps are written.
+/// Entries with the producer ID as a string key, sorted as text like every map on the volume.
 fn keys<V: Copy>(map: &BTreeMap<i64, V>) -> Vec<(String, V)> {
     let keys = map.iter().map(|(pid, value)| (pid.to_string(), *value));
     let mut keys: Vec<_> = keys.collect();
@@ -146,7 +145,7 @@ fn keys<V: Copy>(map: &BTreeMap<i64, V>) -> Vec<(String, V)> {
     keys
 }
 
-// Each session of a transactional id writes the whole file: nothing of it is copied first.
+// Every new session of a transactional ID rewrites the whole file, so avoid cloning it first.
 impl Serialize for FencesFile {
     fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
         let fences = keys(&self.fences).into_iter();
@@ -190,7 +189,7 @@ mod tests {
             r#"{"+seenMs":{"1099511627779":9},"1099511627779":5,"zz":true}"#,
             &value,
         );
-        // In the order of the text of keys.
+        // Keys are sorted as text.
         value.fences.insert(999, 1);
         value.fences.insert(2, 7);
         value.seen_ms.insert(999, 3);
@@ -226,7 +225,7 @@ mod tests {
         assert_eq!(file.seen_ms.len(), 14);
         assert!(file.fences.contains_key(&99) && file.fences.contains_key(&12));
         assert!((13..16).all(|pid| !file.fences.contains_key(&pid)));
-        // The longest entries that there can be.
+        // The longest possible entries.
         let mut one = FencesFile::default();
         one.raise(i64::MAX, i16::MAX, i64::MIN);
         let bytes = encode(&one).unwrap().len() as u64;
@@ -246,11 +245,11 @@ mod tests {
         assert_eq!(file.unused_since(11, 60), pids(&[7]));
         assert!(file.expire(11));
         assert_eq!(file.fences, BTreeMap::from([(8, 1)]));
-        // Without a date it is as new as the first look.
+        // A fence without a timestamp gets the time of the first check.
         let mut old: FencesFile = decode(br#"{"7":3}"#).unwrap();
         assert!(old.unused_since(100, 200) == none && old.unused_since(200, 300) == none);
         assert_eq!(old.unused_since(201, 300), pids(&[7]));
-        // Used, or raised again, it is as new as that; what is not fenced does not become so.
+        // A use or a repeated raise updates the timestamp. A use does not create a fence.
         old.touch(7, 250);
         old.touch(8, 250);
         assert!(old.unused_since(250, 300) == none && !old.raise(7, 3, 260));

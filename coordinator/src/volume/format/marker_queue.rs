@@ -10,7 +10,7 @@ use super::txn_slot::{TopicPartitionsEntry, group_set, ids, list, names, sets};
 use super::{Extra, Format, FormatError};
 use crate::machine::txn::{Owed, OwedEntry};
 
-/// The file.
+/// One marker queue entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct MarkerQueueFile {
@@ -18,14 +18,14 @@ pub struct MarkerQueueFile {
     pub transactional_id: String,
     /// Its producer.
     pub producer_id: i64,
-    /// The epoch that the markers carry. The file is named after that of the records.
+    /// The epoch that the markers carry. The file name has the epoch of the records instead.
     pub producer_epoch: i16,
-    /// COMMIT, or ABORT.
+    /// `true` for COMMIT, `false` for ABORT.
     pub commit: bool,
-    /// The slot's epoch; 0 of older volumes is the lowest.
+    /// The slot's owner epoch. Defaults to 0, the lowest, on older volumes.
     #[serde(default)]
     pub coordinator_epoch: i32,
-    /// Where markers are to be written.
+    /// The partitions that need a marker.
     pub partitions: Vec<TopicPartitionsEntry>,
     /// Number of the transaction; absent on older volumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -33,7 +33,7 @@ pub struct MarkerQueueFile {
     /// The ids of the topics.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub topic_ids: BTreeMap<String, Uuid>,
-    /// Groups whose offsets are to be decided.
+    /// Groups whose staged offsets must be committed or dropped.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<String>,
     /// When it was written, ms since the Unix epoch; absent on older volumes.
@@ -45,7 +45,7 @@ pub struct MarkerQueueFile {
 }
 
 impl MarkerQueueFile {
-    /// The entry that a broker is owed.
+    /// Builds the queue entry for the work that is pending on one broker.
     pub fn of(
         transactional_id: &str,
         owed: &Owed,
@@ -68,7 +68,7 @@ impl MarkerQueueFile {
         }
     }
 
-    /// Whether both say how the same transaction ended. What they ask for may differ.
+    /// Whether both have the same transaction and outcome. Partitions and groups may differ.
     pub fn is_same_decision(&self, other: &Self) -> bool {
         self.transactional_id == other.transactional_id
             && self.producer_id == other.producer_id
@@ -77,7 +77,7 @@ impl MarkerQueueFile {
             && self.txn_seq == other.txn_seq
     }
 
-    /// What is asked for.
+    /// The partitions and groups that this entry lists.
     pub fn asked(&self) -> OwedEntry {
         let mut partitions = sets(self.partitions.clone());
         partitions.retain(|_, numbers| !numbers.is_empty());
@@ -90,7 +90,7 @@ impl MarkerQueueFile {
         }
     }
 
-    /// The same decision, and nothing but `asked` asked for.
+    /// A copy with the same decision that lists only the partitions and groups in `asked`.
     #[must_use]
     pub fn asking(&self, asked: &OwedEntry) -> Self {
         Self {
@@ -103,7 +103,7 @@ impl MarkerQueueFile {
 }
 
 impl Format for MarkerQueueFile {
-    // All that a transaction may have, with the names of its groups.
+    // Fits the largest allowed transaction, including its group names.
     const LEN_MAX: u64 = 64 << 20;
 
     fn check(&self) -> Result<(), FormatError> {

@@ -1,8 +1,8 @@
-//! The JSON shapes of the volume's files, one module a file.
+//! The JSON formats of the files on the volume, one module per file.
 //!
-//! Compact JSON, fields in the order in which the structs list them, maps sorted. Fields that a
-//! reader does not know are kept in `extra` and written back by files that are updated; snapshots
-//! are made anew from the log each time and keep nothing.
+//! Files are compact JSON, with fields in struct order and maps sorted by key. Unknown fields are
+//! kept in `extra` and written back on update. Snapshots keep none, because each is rebuilt from
+//! the log.
 
 mod assignment;
 mod broker;
@@ -58,24 +58,24 @@ pub use txn_slot::{
 /// Fields that this version does not know, kept on rewrite.
 pub type Extra = BTreeMap<String, serde_json::Value>;
 
-/// Why bytes are not the file they should be.
+/// Why a file's content is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct FormatError(pub String);
 
-/// The shape of one file.
+/// The format of one file.
 pub trait Format: Serialize + DeserializeOwned {
-    /// Longest file that is read, bytes.
+    /// Size limit for reading the file, in bytes.
     const LEN_MAX: u64;
 
-    /// Refuses contradictory content, which counts as damage.
+    /// Rejects inconsistent content, which is treated as corruption.
     fn check(&self) -> Result<(), FormatError> {
         Ok(())
     }
 }
 
-/// Reads a file's bytes; a checksum behind them must be right. Never panics; memory is bounded by
-/// the input's length.
+/// Parses a file and verifies its trailing checksum, if it has one. Never panics, and memory use is
+/// bounded by the input's length.
 pub fn decode<T: Format>(bytes: &[u8]) -> Result<T, FormatError> {
     check_sum(bytes).map_err(|error| FormatError(error.to_string()))?;
     let value: T = serde_json::from_slice(bytes).map_err(|error| FormatError(error.to_string()))?;
@@ -83,8 +83,8 @@ pub fn decode<T: Format>(bytes: &[u8]) -> Result<T, FormatError> {
     Ok(value)
 }
 
-/// Writes a file's content: compact, without a line end, and without the checksum that goes behind
-/// it on the volume. What [`decode`] would refuse is refused.
+/// Serializes a file as compact JSON, without a newline or the trailing checksum that it gets on
+/// the volume. Rejects any value that [`decode`] would reject.
 pub fn encode<T: Format>(value: &T) -> Result<Bytes, FormatError> {
     value.check()?;
     serde_json::to_vec(value)
@@ -92,7 +92,7 @@ pub fn encode<T: Format>(value: &T) -> Result<Bytes, FormatError> {
         .map_err(|error| FormatError(error.to_string()))
 }
 
-/// A broker's id as the files write it, `kaas-<id>`.
+/// Serializes a broker ID as `kaas-<id>`.
 mod broker_name {
     use serde::de::Error;
     use serde::{Deserialize, Deserializer, Serializer};
@@ -116,14 +116,14 @@ mod tests {
 
     use super::*;
 
-    /// Checks that `sample` is exactly what is written for what is read from it.
+    /// Checks that decoding and encoding `sample` reproduces it exactly.
     pub(super) fn golden<T: Format + Debug + PartialEq>(sample: &str, value: &T) {
         let read: T = decode(sample.as_bytes()).unwrap();
         assert_eq!(&read, value);
         assert_eq!(encode(value).unwrap(), sample.as_bytes());
     }
 
-    /// Checks that a field nobody knows survives a rewrite, at the end.
+    /// Checks that an unknown field survives a rewrite, as the last field.
     pub(super) fn keeps_unknown<T: Format + Debug>(sample: &str) {
         let with = format!(
             "{},\"zzFuture\":{{\"a\":[1,null]}}}}",
