@@ -1,6 +1,6 @@
-//! Why a request of a group is refused. Numbers are chosen at the wire.
+//! Reasons for rejecting a group request. The gateway maps them to Kafka error codes.
 
-/// A reason, by Kafka's name of it.
+/// A group error, named after Kafka's error where there is one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub enum GroupError {
     /// The group id is empty.
@@ -12,19 +12,19 @@ pub enum GroupError {
     /// No such member, or no such group.
     #[error("the member id is unknown to the group coordinator")]
     UnknownMemberId,
-    /// The request is of an older or a future generation.
+    /// The request's generation is not the current one.
     #[error("the generation id is not the group's current generation")]
     IllegalGeneration,
     /// No protocol that every member supports, or another protocol type.
     #[error("the member's protocols are incompatible with those of the group")]
     InconsistentGroupProtocol,
-    /// The group rebalances; the member must rejoin.
+    /// The group is rebalancing, so the member must rejoin.
     #[error("the group is rebalancing")]
     RebalanceInProgress,
     /// Another process has taken this group instance id over (KIP-345).
     #[error("another member has registered with the same group instance id")]
     FencedInstanceId,
-    /// Join again with the member id of this answer (KIP-394).
+    /// The client must rejoin with the member ID in this response (KIP-394).
     #[error("the member must rejoin with the assigned member id")]
     MemberIdRequired,
     /// `group.max.size` is reached.
@@ -39,7 +39,7 @@ pub enum GroupError {
     /// A member is subscribed to the topic.
     #[error("a member of the group is subscribed to the topic")]
     SubscribedToTopic,
-    /// The group has more offsets and metadata than one file can take.
+    /// The group's offsets and metadata would exceed the size limit of its file.
     #[error("the group's offsets and metadata would exceed the size limit")]
     OffsetsTooLarge,
     /// This broker does not coordinate the group.

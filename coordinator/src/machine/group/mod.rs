@@ -12,9 +12,9 @@ pub use error::GroupError;
 /// What kind of group it is (KIP-848).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum GroupType {
-    /// The leader among the members assigns.
+    /// The group leader assigns partitions.
     Classic,
-    /// The coordinator assigns.
+    /// The coordinator assigns partitions.
     Consumer,
 }
 
@@ -28,11 +28,11 @@ impl GroupType {
     }
 }
 
-/// One moment, by both clocks.
+/// The current monotonic and wall-clock time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Now {
-    /// Monotonic, milliseconds since an arbitrary origin: deadlines.
+    /// Monotonic milliseconds since an arbitrary origin, used for deadlines.
     pub mono_ms: u64,
-    /// Milliseconds since the Unix epoch: what is shown and kept.
+    /// Milliseconds since the Unix epoch, used for reported and stored timestamps.
     pub wall_ms: i64,
 }

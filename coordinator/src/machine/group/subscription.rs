@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use bytes::{BufMut as _, Bytes};
 
-/// Most topics that are looked at: names of few bytes take far more in memory.
+/// Maximum topics to parse. Short names take far more space in memory than on the wire.
 const TOPICS_MAX: usize = 1 << 16;
 
-/// Adds the topics of one member's `ConsumerProtocolSubscription`; `None` if the bytes are none,
-/// or if the topics of all members are too many.
-/// What a client may claim is bounded by the bytes that are there.
+/// Adds the topics of one member's `ConsumerProtocolSubscription` to `into`. Returns `None` if it
+/// is malformed or the total exceeds `TOPICS_MAX`. Parsing is bounded by the input's size, whatever
+/// lengths the client declares.
 pub(super) fn topics(mut metadata: &[u8], into: &mut BTreeSet<String>) -> Option<()> {
     read_topics(&mut metadata, into).map(drop)
 }
@@ -61,7 +61,7 @@ pub(super) fn partitions(assignment: &[u8]) -> Option<ByTopic> {
     by_topic(&mut assignment.get(2..)?)
 }
 
-/// The same, but also `None` if it has user data. No bytes at all are no partitions.
+/// Like `partitions`, but also `None` if there is user data. Empty input means no partitions.
 pub(super) fn plain_partitions(assignment: &[u8]) -> Option<ByTopic> {
     if assignment.is_empty() {
         return Some(ByTopic::new());

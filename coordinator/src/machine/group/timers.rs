@@ -23,8 +23,8 @@ impl<K: Ord + Clone> Timers<K> {
         }
     }
 
-    /// Sets `key` to fire `after_ms` from `now_ms`, at least one millisecond: a timer that is set
-    /// again while it fires must not fire for ever.
+    /// Sets `key` to fire `after_ms` from `now_ms`. The minimum is 1 ms, so that a timer that is
+    /// reset while firing cannot loop forever.
     pub(super) fn set(&mut self, key: K, now_ms: u64, after_ms: u32) {
         let at = now_ms.saturating_add(u64::from(after_ms.max(1)));
         if let Some(old) = self.by_key.insert(key.clone(), at) {
@@ -49,7 +49,7 @@ impl<K: Ord + Clone> Timers<K> {
         self.queue.first().map(|(at, _)| *at)
     }
 
-    /// Takes the earliest key whose time has come.
+    /// Removes and returns the earliest expired key.
     pub(super) fn pop_due(&mut self, now_ms: u64) -> Option<K> {
         if self.next()? > now_ms {
             return None;

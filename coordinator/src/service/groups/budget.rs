@@ -1,13 +1,13 @@
-//! What the members and the offsets of all groups take in memory.
+//! Memory budgets for the members and offsets of all groups.
 //!
-//! Bytes that clients send and that are kept as long as they are members: names, metadata,
-//! assignments. A member that says a lot and goes away stays for minutes.
+//! The member budget counts client-supplied names, metadata and assignments. A member with large
+//! metadata holds that memory for minutes after its client disappears.
 //!
-//! Offsets are counted as they are in files, which is more than in memory. What is there is loaded
-//! and goes on, whatever it takes; only what would be new is refused.
+//! Offsets count at their size in files, which exceeds their size in memory. Existing offsets are
+//! loaded and served even over budget; only growth is rejected.
 //!
-//! Who was only given an id, and is expected to come back with it, is not among them: a flood of
-//! first requests must not keep anybody out. Of too many the one that came first is forgotten.
+//! Pending members, which have received an ID but not rejoined yet, are not counted: a flood of
+//! initial joins must not lock out other clients. If there are too many, the oldest is dropped.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,23 +21,22 @@ use crate::machine::group::classic::JoinReply;
 use crate::machine::group::consumer::ConsumerGroup;
 use crate::machine::group::offsets::BYTES_MAX;
 
-/// What the members of all groups may take in memory, bytes; who would add to more is answered as
-/// by a coordinator that is not available.
+/// Memory budget for the members of all groups, in bytes. A request that would exceed it gets
+/// `COORDINATOR_NOT_AVAILABLE (15)`.
 pub const MEMBERS_BYTES_MAX: usize = 512 << 20;
 
-/// What the offsets of all groups may take, bytes; who would add to more is answered likewise.
+/// Budget for the offsets of all groups, in bytes. Exceeding it gives the same error.
 pub const OFFSETS_BYTES_MAX: usize = 1 << 30;
 
-/// Members of all groups that were given an id and are expected to come back with it, at most. Who
-/// has just been given one comes back at once.
+/// Maximum members, across all groups, that have received an ID but not yet rejoined with it.
+/// Clients normally rejoin immediately.
 pub const PENDING_ALL_MAX: usize = 65_536;
 
-/// The last members that were given an id, each with its group, the oldest first. Most have come
-/// back long ago.
+/// The most recently issued member IDs as (group, member), oldest first. Most have long rejoined.
 pub(super) type Expected = Mutex<VecDeque<(Arc<str>, Arc<str>)>>;
 
 impl Groups {
-    /// Remembers who was given an id; forgets who was before so many others.
+    /// Tracks the ID in a `MEMBER_ID_REQUIRED (79)` response, evicting the oldest at the limit.
     pub(super) fn expect(&self, group: &str, reply: &Reply<JoinReply>) {
         let Reply::Now(Err(refused)) = reply else {
             return;
@@ -67,8 +66,7 @@ impl Groups {
         }
     }
 
-    /// Whether the members of all groups may take so many bytes more. Those that are decided on
-    /// side by side may go beyond it together.
+    /// Whether `grows` more bytes fit in the member budget. Concurrent requests may overshoot it.
     pub(super) fn has_room(&self, grows: usize) -> bool {
         grows <= self.room()
     }
@@ -78,8 +76,7 @@ impl Groups {
         self.shared.config.members_bytes_max.saturating_sub(taken)
     }
 
-    /// Whether the offsets of all groups may grow by so much. Those that are decided on side by
-    /// side may go beyond it together.
+    /// Checks that `growth` fits in the offset budget. Concurrent requests may overshoot it.
     ///
     /// # Errors
     /// [`GroupError::CoordinatorNotAvailable`] if not.
@@ -90,7 +87,7 @@ impl Groups {
         let taken = self.shared.offsets_bytes.load(Ordering::Relaxed);
         let max = self.shared.config.offsets_bytes_max;
         if taken.saturating_add(BYTES_MAX) <= max {
-            // No group grows by more.
+            // No group can grow by more than `BYTES_MAX`, so skip computing the growth.
             return Ok(());
         }
         let grows = growth();
@@ -100,7 +97,7 @@ impl Groups {
         Err(GroupError::CoordinatorNotAvailable)
     }
 
-    /// Counts what a group takes now.
+    /// Updates both budgets with the group's current size.
     pub(super) fn count_bytes(&self, cell: &GroupCell, state: &mut CellState) {
         let there = !state.forgotten;
         let count = |all: &AtomicUsize, counted: &mut usize, bytes: usize| {

@@ -1,7 +1,7 @@
-//! One group in memory: its machines, and the requests that wait on them.
+//! One group in memory: its state machines and its pending requests.
 //!
-//! The lock of a cell is held for one decision and never across an await or a write. Lock order:
-//! map of cells, cell, queue of deadlines; none is taken while a later one is held.
+//! A cell's lock is held for one decision, never across an await or a write. The lock order is: map
+//! of cells, cell, deadline queue.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,39 +18,39 @@ use crate::machine::group::offsets::{Change, PrepareError};
 use crate::machine::group::{GroupError, Now};
 use crate::machine::txn::Traces;
 
-/// How long a group waits for members that its file does not list. They send a heartbeat every
-/// third of their session timeout, which is 45 s by Kafka's default.
+/// How long a loaded group waits for members that its file does not list. They send a heartbeat
+/// every third of their session timeout, which is 45 s by Kafka's default.
 pub(super) const AWAITED_MS: u64 = 60_000;
 
-/// A group.
+/// A group's ID and its in-memory state, under one lock.
 #[derive(Debug)]
 pub struct GroupCell {
     id: Arc<str>,
     state: Mutex<CellState>,
 }
 
-/// What the lock of a cell guards.
+/// The state that a cell's lock protects.
 #[derive(Debug)]
 pub struct CellState {
-    /// Membership. It is empty in a consumer group.
+    /// Classic membership. It is empty in a consumer group.
     pub classic: ClassicGroup,
     /// Membership of a consumer group.
     pub(super) consumer: Option<ConsumerGroup>,
-    /// Offsets.
+    /// The group's offsets and the state of its file.
     pub offsets: OffsetState,
-    /// Requests that wait: at most one JoinGroup and one SyncGroup a member.
+    /// Pending requests: at most one JoinGroup and one SyncGroup per member.
     parked: BTreeMap<Token, Parked>,
     /// The deadline under which the group is queued, in monotonic milliseconds.
     pub(super) queued: Option<u64>,
-    /// Until when members of before this process may come back, in monotonic milliseconds.
+    /// The deadline for members from before the takeover to rejoin, in monotonic milliseconds.
     awaited_until: Option<u64>,
     /// The cell is no longer in the map: look the group up again.
     pub(super) forgotten: bool,
-    /// Its slot was lost: it is being removed from the map, whatever is under way.
+    /// The slot was lost, so the cell is being removed from the map regardless of I/O in flight.
     pub(super) abandoned: bool,
-    /// What of the group is counted among what the members of all groups take, bytes.
+    /// Bytes that this group has charged to the budget for members.
     pub(super) counted_bytes: usize,
-    /// The same of its offsets.
+    /// Bytes that this group has charged to the budget for offsets.
     pub(super) counted_offsets: usize,
     pub(super) traces: Traces,
 }
@@ -87,27 +87,27 @@ impl GroupCell {
         &self.id
     }
 
-    /// Takes the lock. Changes of membership go through [`super::Groups`], which runs the effects
-    /// and keeps the deadline.
+    /// Takes the lock. Membership changes must go through [`super::Groups`], which applies their
+    /// effects and schedules the deadline.
     pub fn lock(&self) -> MutexGuard<'_, CellState> {
         self.state.lock()
     }
 }
 
 impl CellState {
-    /// Whether nothing would be lost if the cell were not there.
+    /// Whether the cell can be dropped without losing state.
     pub fn is_idle(&self) -> bool {
         self.is_vacant() && !self.offsets.book.remembers()
     }
 
-    /// Plans that the group's file goes, if nothing is left of the group.
+    /// Schedules the removal of a deleted group's file, if the group is idle.
     pub(super) fn plan_removal(&mut self) {
         if self.is_idle() {
             self.offsets.plan_removal();
         }
     }
 
-    /// Whether there are no members and no offsets. Decided transactions may be remembered.
+    /// Whether the group has no members and no offsets. It may still record transaction decisions.
     pub(super) fn is_vacant(&self) -> bool {
         let has_no_members = self.classic.can_forget() && !self.has_consumers();
         has_no_members && self.parked.is_empty() && self.offsets.is_blank()
@@ -131,21 +131,21 @@ impl CellState {
         self.offsets.book.durable().roster.as_ref()
     }
 
-    /// Forgets the members. Requests that wait get `error`.
+    /// Drops all members. Pending joins and syncs fail with `error`.
     pub(super) fn end_members(&mut self, group: &str, error: GroupError, now: Now) {
         let effects = self.classic.die(error, now);
         self.run(group, effects);
         (self.consumer, self.awaited_until) = (None, None);
     }
 
-    /// Whether requests should hear that there is no such group: it has no members, no offsets,
-    /// and never had a generation since this process began.
+    /// Whether requests should treat the group as nonexistent: it has no members, no offsets and no
+    /// generation yet.
     pub fn is_missing(&self) -> bool {
         self.is_vacant() && self.classic.generation() == 0
     }
 
-    /// Continues with the members in the group's file, which was just read for the first time. If
-    /// the group had members that the file does not list, they are awaited.
+    /// Restores the members after the first read of the group's file. If the group had members that
+    /// the file does not list, it waits for them to rejoin.
     pub(super) fn restore_members(&mut self, now: Now) {
         let table = self.offsets.book.durable();
         if let (Some(stored), Some(protocol_type)) = (&table.generation, table.protocol_type()) {
@@ -159,19 +159,19 @@ impl CellState {
         self.awaited_until = had_members.then(|| now.mono_ms.saturating_add(AWAITED_MS));
     }
 
-    /// Gives members of before this process up whose time is over.
+    /// Stops waiting for members from before the takeover once their deadline has passed.
     pub(super) fn keep_time(&mut self, now: Now) {
         self.awaited_until = self.awaited_until.filter(|until| now.mono_ms < *until);
     }
 
-    /// Whether the group has members that this process knows nothing of: the first one that comes
-    /// back begins a generation.
+    /// Whether the group is waiting for members that its file does not list. The first one to
+    /// rejoin starts a generation.
     pub(super) fn is_awaiting(&self) -> bool {
         let unknown = self.classic.state() == ClassicState::Empty && self.classic.generation() == 0;
         unknown && self.awaited_until.is_some()
     }
 
-    /// The state, as others see it.
+    /// The state that is reported to clients.
     pub(super) fn shown_state(&self) -> ClassicState {
         if self.is_awaiting() {
             ClassicState::PreparingRebalance
@@ -180,7 +180,7 @@ impl CellState {
         }
     }
 
-    /// Prepares that the file has the group's members as they are now.
+    /// Prepares a write of the current membership to the group's file.
     pub(super) fn store_members(&mut self) {
         if self.consumer.is_some() {
             return self.store_roster().map(drop).unwrap_or_default();
@@ -195,7 +195,7 @@ impl CellState {
         }
     }
 
-    /// The same for a consumer group. Returns the change that a response must wait for.
+    /// Prepares a write of a consumer group's state. A response must wait for the returned change.
     pub(super) fn store_roster(&mut self) -> Result<Change, PrepareError> {
         let Some(consumer) = &self.consumer else {
             return self.offsets.book.unchanged();
@@ -204,14 +204,14 @@ impl CellState {
         self.offsets.book.note_roster(consumer.roster(), &members)
     }
 
-    /// Where the response to a JoinGroup in a consumer group comes, once its epoch is durable.
+    /// Delays a JoinGroup response in a consumer group until its epoch is durable (INV-G3).
     pub(super) fn wait_for_epoch(&mut self, joined: Joined) -> oneshot::Receiver<JoinReply> {
         let (reply, wait) = oneshot::channel();
         self.offsets.answer_join(reply, joined);
         wait
     }
 
-    /// Where the answer to a SyncGroup comes that is decided already.
+    /// Delays a successful SyncGroup response until all earlier changes are durable.
     pub(super) fn wait_for_assignment(&mut self, synced: Synced) -> oneshot::Receiver<SyncReply> {
         let (reply, wait) = oneshot::channel();
         self.offsets.answer_sync(reply, synced);
@@ -230,7 +230,7 @@ impl CellState {
         wait
     }
 
-    /// Answers whom the machine answers, and logs what it tells.
+    /// Sends the state machine's responses and logs its events.
     pub(super) fn run(&mut self, group: &str, effects: Effects) {
         for answer in effects.answers {
             self.answer(answer);
@@ -262,7 +262,7 @@ impl CellState {
         }
     }
 
-    /// Requests that wait now.
+    /// The number of pending JoinGroup and SyncGroup requests.
     pub fn parked(&self) -> usize {
         self.parked.len()
     }

@@ -1,4 +1,4 @@
-//! Consumer groups (KIP-848): their requests, and when a group changes its type.
+//! Requests of consumer groups (KIP-848), and conversion to and from classic groups.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::machine::group::consumer::{
 use crate::machine::group::{GroupError, Now};
 use crate::service::cluster::ClusterView;
 
-/// The configs of a group are kept among those of brokers, under this prefix and the group id.
+/// Group configs are stored with the broker configs, keyed by this prefix and the group ID.
 pub const GROUP_CONFIGS_PREFIX: &str = "group/";
 
 /// Without a cluster there are no topics.
@@ -40,7 +40,7 @@ impl Groups {
         &self.shared.consumers
     }
 
-    /// ConsumerGroupHeartbeat. The response may be sent once the [`Pending`] is durable.
+    /// Handles ConsumerGroupHeartbeat. Respond only once the [`Pending`] is durable (INV-G3).
     ///
     /// # Errors
     /// As [`ConsumerGroup::heartbeat`] and [`Groups::admit`].
@@ -88,7 +88,7 @@ impl Groups {
         Ok(state.shown_roster().cloned())
     }
 
-    /// Partition numbers by topic name. Deleted topics are left out.
+    /// Groups partition numbers by topic name, omitting deleted topics.
     pub fn by_name(
         &self,
         partitions: impl IntoIterator<Item = Partition>,
@@ -96,7 +96,7 @@ impl Groups {
         by_name(partitions, &self.shared.routing.cluster())
     }
 
-    /// Whether a member may fetch offsets. Only consumer groups check that.
+    /// Checks that a member may fetch offsets. Only consumer groups validate this.
     ///
     /// # Errors
     /// The member is unknown, or has another epoch.
@@ -106,8 +106,8 @@ impl Groups {
         (cell.and_then(|it| it.lock().consumer.as_ref().map(check))).unwrap_or(Ok(()))
     }
 
-    /// Makes a decision about a consumer group and prepares its write. The group becomes a classic
-    /// one if only classic members are left. Its file says so with its next generation.
+    /// Runs a decision on a consumer group and prepares its write. If only classic members remain,
+    /// the group becomes a classic group; its file records that with the next generation.
     pub(super) fn in_turn<R>(
         &self,
         group: &str,
@@ -138,7 +138,7 @@ impl Groups {
         (reply, effects)
     }
 
-    /// The same, if it is a consumer group.
+    /// Runs `decide` through `in_turn` if this is a consumer group, and otherwise returns `None`.
     pub(super) fn on_consumers<R>(
         &self,
         group: &str,
@@ -153,7 +153,7 @@ impl Groups {
         Some((reply?, effects))
     }
 
-    /// Continues with the members in a group's file, which was just read for the first time.
+    /// Restores the members after the first read of the group's file.
     pub(super) fn restore(&self, group: &str, state: &mut CellState, now: Now) {
         let table = state.offsets.book.durable_table();
         let Some(roster) = table.roster.clone() else {
@@ -166,7 +166,7 @@ impl Groups {
     }
 }
 
-/// The first member that joins converts a classic group.
+/// Applies a heartbeat. The first member to join with this protocol converts a classic group.
 fn heartbeat(
     group: &str,
     state: &mut CellState,

@@ -1,7 +1,7 @@
 //! One task for the deadlines of all groups.
 //!
-//! A group is queued under one deadline at most, the earliest that it ever had since it was last
-//! called; when it is called too early it is queued again.
+//! A group has at most one queue entry: its earliest deadline since it last fired. If the deadline
+//! has moved later by then, the group is queued again.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use super::{CellState, GroupCell, Groups, Shared};
 use crate::machine::group::consumer::ConsumerGroup;
 
-/// Calls groups at their deadlines until the service is dropped.
+/// Fires group deadlines until the service is dropped.
 pub(super) async fn run(env: Env, shared: Weak<Shared>, wake: Arc<Notify>) {
     loop {
         let wait = match shared.upgrade() {
@@ -32,8 +32,8 @@ pub(super) async fn run(env: Env, shared: Weak<Shared>, wake: Arc<Notify>) {
 }
 
 impl Groups {
-    /// Queues the group for its next deadline. A later one than is queued is left for the moment
-    /// at which the task looks: a heartbeat costs no change of the queue.
+    /// Queues the group's next deadline. An earlier entry stays until it fires, so a heartbeat does
+    /// not touch the queue.
     pub(super) fn keep_deadline(&self, cell: &GroupCell, state: &mut CellState) {
         let consumer = state
             .consumer
@@ -57,7 +57,7 @@ impl Groups {
         }
     }
 
-    /// Calls every group whose time has come; how long until the next one.
+    /// Fires all due deadlines, and returns the time until the next one.
     fn expire(&self) -> Option<Duration> {
         loop {
             let now = self.now();

@@ -1,4 +1,4 @@
-//! The files of groups, as the service of their offsets needs them.
+//! The interface through which the offset service accesses group files.
 
 use std::fmt::Debug;
 
@@ -8,29 +8,29 @@ use store_adapter::runtime::BoxFuture;
 use crate::slot_hash::fnv1a32;
 use crate::volume::format::GroupOffsetsFile;
 
-/// Why a file of a group was not read or replaced.
+/// Why an operation on a group's file failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum GroupFileError {
     /// Another process owns the slot.
     #[error("another broker process owns the group slot")]
     Stale,
-    /// The file can't be what was written. It was reported and is left as it is.
+    /// The file is corrupt. It has been reported and is left untouched.
     #[error("corrupt file: {0}")]
     Damaged(String),
-    /// It did not happen; may be tried again.
+    /// The operation was not applied and may be retried.
     #[error("{0}")]
     NotApplied(String),
-    /// It may have happened: read the file again.
+    /// The operation may have been applied, so the file must be read again.
     #[error("the outcome of the write is unknown: {0}")]
     MaybeApplied(String),
 }
 
-/// A file that was found, or that must be there because it was written.
+/// A group file that was listed, or is recorded as written.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FoundGroup {
-    /// Of this group.
+    /// The file name gives this group ID.
     Named(String),
-    /// Of a group whose name is inside.
+    /// The file name is a hash, and the group ID is inside the file.
     Hashed {
         /// The hash that chooses its slot.
         hash: u32,
@@ -50,17 +50,17 @@ impl FoundGroup {
     }
 }
 
-/// The files of groups on the volume. Its futures are awaited in io tasks only. Files of different
-/// groups may be read and replaced at the same time, one group's not.
+/// Group files on the volume. Await its futures only in I/O tasks. Operations on different groups
+/// may run concurrently; operations on one group may not.
 pub trait GroupFiles: Send + Sync + Debug + 'static {
-    /// Takes a slot over by `epoch`, so that its files may be read and replaced, and tells which
-    /// were written.
+    /// Claims a slot at `epoch`, which permits reading and replacing its files. Returns the files
+    /// recorded as written there.
     fn claim(
         &self,
         slot: u32,
         epoch: OwnerEpoch,
     ) -> BoxFuture<'_, Result<Vec<FoundGroup>, GroupFileError>>;
-    /// The files of every slot. Those of a slot that was claimed before are all there.
+    /// Lists the files of all slots. The list is complete for slots claimed before this call.
     fn list(&self) -> BoxFuture<'_, Result<Vec<FoundGroup>, GroupFileError>>;
     /// The group that a hashed name stands for; `None` if there is no such file.
     fn identify<'a>(
@@ -74,8 +74,8 @@ pub trait GroupFiles: Send + Sync + Debug + 'static {
         slot: u32,
         group: &'a str,
     ) -> BoxFuture<'a, Result<Option<GroupOffsetsFile>, GroupFileError>>;
-    /// Removes the file of a group, of which nothing is left: it was never written then. After an
-    /// error the file may still be there, and the group may be written again all the same.
+    /// Removes a deleted group's file, which then counts as never written. After an error the file
+    /// may still exist; the group can be written again either way.
     fn remove<'a>(&'a self, slot: u32, group: &'a str)
     -> BoxFuture<'a, Result<(), GroupFileError>>;
     /// Replaces the file of a group; durable when it returns `Ok`.

@@ -1,6 +1,6 @@
-//! What happens to offsets without a request: topics go, offsets expire, failures are tried again.
+//! Background work on offsets: purges deleted topics, expires offsets and retries failed I/O.
 //!
-//! An io task, which may take its time: it looks at all that every group has, one group at a time.
+//! It runs as an I/O task because it scans every offset, one group at a time.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::machine::group::classic::ClassicState;
 use crate::machine::group::offsets::Retention;
 use crate::service::cluster::{ClusterView, TopicIndex};
 
-/// The task that looks after offsets.
+/// The task that maintains offsets.
 #[derive(Debug)]
 pub(super) struct Housekeeper {
     pub(super) env: Env,
@@ -26,7 +26,7 @@ pub(super) struct Housekeeper {
     pub(super) view: watch::Receiver<Arc<ClusterView>>,
 }
 
-/// What the task was woken by.
+/// The reason that the task woke up.
 enum Woken {
     Failure,
     Topics,
@@ -34,7 +34,7 @@ enum Woken {
 }
 
 impl Housekeeper {
-    /// Works until the queue is closed or the node is gone.
+    /// Runs until the queue is closed or the cluster node is dropped.
     pub(super) async fn run(mut self) {
         let clock = Arc::clone(&self.env.clock);
         let interval = self.groups.config().offsets.retention_check_interval;
@@ -72,7 +72,7 @@ impl Housekeeper {
         }
     }
 
-    /// Drops the offsets of topics that went between two views.
+    /// Drops the offsets of topics that were deleted between two cluster views.
     fn topics_changed(&self, before: &TopicIndex, now: &TopicIndex) {
         let gone: BTreeSet<(Arc<str>, Uuid)> = before
             .iter()
@@ -84,7 +84,7 @@ impl Housekeeper {
         }
         let names: BTreeSet<&str> = gone.iter().map(|(name, _)| &**name).collect();
         self.each(|_, state, _| {
-            // What an older volume gives no id for is of the topic that had the name.
+            // Older volumes store no topic ID, so their offsets are matched by name.
             let purged = state.offsets.book.purge(|name, id| match id {
                 Some(id) => names.contains(name) && gone.contains(&(name.into(), id)),
                 None => names.contains(name),
@@ -93,7 +93,7 @@ impl Housekeeper {
         });
     }
 
-    /// Expires what is due, and forgets groups of which nothing is left.
+    /// The retention check: expires offsets and unloads vacant groups.
     fn check(&self) {
         let config = self.groups.config().offsets.clone();
         let topics = Arc::clone(&self.view.borrow().topics);
@@ -166,7 +166,7 @@ fn expire(state: &mut CellState, now_ms: i64, period_ms: i64) {
     }
 }
 
-/// What could not be done now is done by the next check.
+/// Logs a cleanup failure. The next retention check retries it.
 fn log_unsettled(error: Option<crate::machine::group::offsets::PrepareError>) {
     if let Some(error) = error {
         tracing::debug!(%error, "offset cleanup deferred to the next check");

@@ -1,4 +1,4 @@
-//! What people ask of groups and their offsets.
+//! Read-only queries on groups and their offsets, for ListGroups and the admin API.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::machine::group::offsets::OffsetTable;
 use crate::machine::group::{GroupError, GroupType};
 use crate::machine::txn::Trace;
 
-/// One line of a list of groups.
+/// One entry of a group listing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListedGroup {
     /// The group id.
@@ -24,11 +24,11 @@ pub struct ListedGroup {
 }
 
 impl Groups {
-    /// Every group, by its id, but for those whose file can't be read.
+    /// Lists all groups in ID order, except those whose file is unreadable.
     ///
     /// # Errors
-    /// [`GroupError::CoordinatorLoading`] until every slot is taken over and the file of every
-    /// group was looked at: a list would lack groups.
+    /// [`GroupError::CoordinatorLoading`] while the list would be incomplete: until every slot is
+    /// taken over and a read of every group's file has been attempted.
     pub fn list(&self) -> Result<Vec<ListedGroup>, GroupError> {
         self.check_running()?;
         if self.shared.slots.loading() > 0 {
@@ -44,7 +44,7 @@ impl Groups {
             state.keep_time(now);
             let (group_type, shown) = match state.shown_roster() {
                 Some(roster) => (GroupType::Consumer, roster.state()),
-                // Its first write is under way.
+                // Its first write is in flight.
                 None if state.consumer.is_some() => continue,
                 None => (GroupType::Classic, state.shown_state().name()),
             };
@@ -58,7 +58,7 @@ impl Groups {
         Ok(listed)
     }
 
-    /// When a transaction staged its offsets for a group and ended there, if this broker saw that.
+    /// When a transaction staged offsets in this group and when it ended, if this broker saw it.
     pub fn trace(&self, group: &str, pid: i64, txn_seq: u64, is_active: bool) -> Option<Trace> {
         let cell = self.cell(group)?;
         cell.lock().traces.get(ProducerId(pid), txn_seq, is_active)
@@ -66,8 +66,7 @@ impl Groups {
 }
 
 impl Offsets {
-    /// Everything that is durable of a group's offsets, staged ones too; `None` if there is no
-    /// such group.
+    /// A group's durable offsets, including staged ones. `None` if the group does not exist.
     ///
     /// # Errors
     /// As [`Offsets::fetch`].

@@ -1,8 +1,9 @@
-//! Takes group slots over and finds their groups.
+//! Takes over group slots and discovers their groups.
 //!
-//! All slots are claimed side by side; then one listing, which is fresh because it follows the
-//! claims, and the marks of each area tell which groups there are. Each becomes a cell whose file
-//! the writers read; until then it is answered with a retriable error, and no other is.
+//! Slots are claimed concurrently. Each claim reports the files recorded as written in its area,
+//! and one directory listing, which is fresh because it follows the claims, adds the rest. Each
+//! group becomes a cell whose file the writers read. Until then, requests for that group alone get
+//! a retriable error.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,36 +18,36 @@ use super::files::{FoundGroup, GroupFileError, GroupFiles};
 use super::slots::Phase;
 use super::{Groups, OffsetState};
 
-/// Slots that are claimed side by side.
+/// Maximum slots that are claimed concurrently.
 const CLAIMERS: usize = 8;
-/// How long to wait before what failed is tried again for the first time.
+/// The backoff before the first retry.
 pub(super) const AGAIN: Duration = Duration::from_millis(500);
 
-/// How long to wait at most before a file that does not tell its group is looked at again.
+/// Maximum backoff before rereading a file whose group ID could not be read.
 const UNTOLD_AGAIN_MAX: Duration = Duration::from_secs(30);
 
 /// The slots that the assignment gives to this broker.
 pub(super) type Assigned = BTreeMap<u32, OwnerEpoch>;
 
-/// The io task that takes slots over and gives them up.
+/// The I/O task that takes over and releases slots.
 #[derive(Debug, Clone)]
 pub(super) struct Loader {
     pub(super) env: Env,
     pub(super) groups: Groups,
     pub(super) files: Arc<dyn GroupFiles>,
-    /// How many slots the cluster has.
+    /// The number of group slots in the cluster.
     pub(super) slots: u32,
 }
 
-/// What the claims of slots came to.
+/// The result of each slot's claim.
 type Claimed = Arc<Mutex<BTreeMap<u32, Result<Vec<FoundGroup>, GroupFileError>>>>;
 
-/// Slots that are claimed, with what was written there. A slot is claimed once: its writers have
-/// the claim, and what it remembers, as soon as a group of it is found.
+/// Slots that are claimed but still loading, with the files recorded as written there. A retry must
+/// not claim again: writers use the claim and its state as soon as one group is found.
 type Held = BTreeMap<u32, BTreeSet<FoundGroup>>;
 
 impl Loader {
-    /// Follows `assigned` until its sender is dropped. The slots of `own` have been begun.
+    /// Follows `assigned` until its sender is dropped. The slots in `own` are already `Loading`.
     pub(super) async fn run(self, mut own: Assigned, mut assigned: watch::Receiver<Assigned>) {
         let (mut waiting, mut held) = (own.clone(), Held::new());
         let mut untold_wait = AGAIN;
@@ -97,7 +98,7 @@ impl Loader {
         }
     }
 
-    /// Claims what can be; a slot that is another process's is given up.
+    /// Claims the waiting slots, and gives up any that another process owns.
     async fn claim(&self, waiting: &mut BTreeMap<u32, OwnerEpoch>, held: &mut Held) {
         for (slot, outcome) in self.claim_all(waiting).await {
             match outcome {
@@ -118,7 +119,7 @@ impl Loader {
         }
     }
 
-    /// Finds the groups of claimed slots; those that need no further try are no longer held.
+    /// Discovers the groups of claimed slots. A slot stays in `held` only if it needs a retry.
     async fn take(&self, held: &mut Held) {
         if held.is_empty() {
             return;
@@ -168,8 +169,8 @@ impl Loader {
         std::mem::take(&mut *claimed.lock())
     }
 
-    /// Makes a cell for each group of a slot. Whether all have one, but for those whose file does
-    /// not tell its group: who names such a group finds the file again.
+    /// Creates a cell for each group of a slot. Returns false if the slot needs a retry. Files
+    /// whose group ID is unreadable are skipped; a request for such a group finds its file again.
     async fn install(&self, slot: u32, groups: BTreeSet<FoundGroup>) -> bool {
         for group in groups {
             let group = match group {
@@ -182,7 +183,7 @@ impl Loader {
                         return true;
                     }
                     Err(error) => {
-                        // A damaged one was reported. Groups beside it don't wait for it.
+                        // Corruption was already reported. Do not delay the slot's other groups.
                         tracing::warn!(
                             %error,
                             name,
@@ -200,7 +201,7 @@ impl Loader {
         true
     }
 
-    /// Makes the cell of a group; false if there is no room for it.
+    /// Creates a group's cell. Returns false if there are too many groups.
     fn make_cell(&self, slot: u32, group: &str) -> bool {
         let installed = self.groups.install(group, OffsetState::unread());
         if let Err(error) = installed {
@@ -209,12 +210,12 @@ impl Loader {
         installed.is_ok()
     }
 
-    /// Reads the files again that did not tell their group. Such a group is in no list until a
-    /// client names it.
+    /// Retries the files whose group ID was unreadable. Until it is identified or a client names
+    /// it, such a group is not listed.
     async fn identify_the_rest(&self) {
         for (name, slot) in self.groups.shared.slots.untold() {
             match self.files.identify(slot, &name).await {
-                // Its name stays until it is read.
+                // The file stays marked as unidentified until a writer has read it.
                 Ok(Some(group)) => drop(self.make_cell(slot, &group)),
                 Ok(None) => self.groups.shared.slots.is_told(&name),
                 Err(GroupFileError::Stale) => self.groups.lose(slot),

@@ -1,13 +1,13 @@
-//! Slots that another process has: nothing is known of their groups any more.
+//! Unloads the groups of slots that another process has taken over.
 
 use super::slots::Phase;
 use super::{GroupCell, GroupError, Groups, Route};
 
 impl Groups {
-    /// Another process has the slot: who waits on a group of it is sent away, and nothing that was
-    /// known of its groups is answered or listed.
+    /// Gives up a slot. Its groups are no longer served or listed, and their pending requests fail
+    /// with `NOT_COORDINATOR (16)` (INV-G1).
     pub(super) fn lose(&self, slot: u32) {
-        // First, so that nobody makes a cell behind this.
+        // Do this first, so that no request creates a cell after the scan below.
         self.shared.slots.set(slot, Phase::Lost);
         for cell in self.cells() {
             let kept = matches!(self.route(cell.id()), Route::Here { slot: other, .. }
@@ -18,7 +18,7 @@ impl Groups {
         }
     }
 
-    /// Another process has the group.
+    /// Unloads a group that another process owns, and fails its pending requests.
     pub(super) fn send_away(&self, cell: &GroupCell) {
         let mut state = cell.lock();
         state.offsets.lost();

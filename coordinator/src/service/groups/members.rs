@@ -1,4 +1,4 @@
-//! What members ask: JoinGroup, SyncGroup, Heartbeat, LeaveGroup; and what shows them.
+//! The classic group APIs: JoinGroup, SyncGroup, Heartbeat, LeaveGroup and DescribeGroups.
 
 use std::sync::Arc;
 
@@ -74,7 +74,8 @@ impl Groups {
         }
     }
 
-    /// SyncGroup. Answered when everything is durable that was accepted of the group before it.
+    /// Handles SyncGroup. A successful response waits until the group's earlier changes are
+    /// durable.
     pub fn sync(&self, group: &str, sync: Sync<'_>) -> Reply<SyncReply> {
         let config = &self.shared.config.classic;
         let decided = self.admit_named(group).and_then(|()| {
@@ -89,7 +90,7 @@ impl Groups {
                 });
                 let (staged, effects) =
                     synced.unwrap_or_else(|| state.classic.sync(config, sync, now));
-                // Before the effects, which are the answers of those who wait.
+                // Prepare the write before the effects run, so that pending syncs wait for it.
                 if state.classic.state() == ClassicState::Stable {
                     state.store_members();
                 }
@@ -129,7 +130,7 @@ impl Groups {
         decided.unwrap_or(Err(GroupError::UnknownMemberId))
     }
 
-    /// LeaveGroup: an outcome for each member of the request, in its order.
+    /// Handles LeaveGroup. Returns one result per member, in request order.
     pub fn leave(
         &self,
         group: &str,
@@ -152,9 +153,8 @@ impl Groups {
         decided.unwrap_or_else(|| Ok(vec![Err(GroupError::UnknownMemberId); leaving.len()]))
     }
 
-    /// The write that records that a group is empty, while it is in flight. LeaveGroup waits for
-    /// it, so that a restart does not bring back a last member that has left. In a consumer group
-    /// that goes for every member.
+    /// The in-flight write that records that a group is empty. LeaveGroup waits for it, so that a
+    /// restart does not restore the last member. In a consumer group, every leave waits.
     pub fn emptied(&self, group: &str) -> Option<Pending> {
         let cell = self.cell(group)?;
         let mut state = cell.lock();
@@ -164,10 +164,10 @@ impl Groups {
         state.offsets.pending(Ok(change)).ok()
     }
 
-    /// What a classic group looks like; `None` if there is none.
+    /// Describes a classic group. Returns `None` for a missing group or a consumer group.
     ///
     /// # Errors
-    /// [`GroupError::CoordinatorLoading`] while nothing is known of it, and as [`Groups::admit`].
+    /// [`GroupError::CoordinatorLoading`] until its file is read, and as [`Groups::admit`].
     pub fn describe(&self, group: &str) -> Result<Option<Described>, GroupError> {
         self.admit(group)?;
         let Some(cell) = self.cell(group) else {

@@ -1,7 +1,8 @@
-//! The groups that this broker coordinates: who may ask, who waits, and when time is up.
+//! The group coordinator: admits requests, holds pending ones, and runs deadlines.
 //!
-//! Decisions are the machine's. A group is a cell behind a lock; a request that has to wait is a
-//! oneshot in its cell; one task runs the deadlines of all groups.
+//! The state machines in `machine::group` make the decisions. Each group is a *cell*: its in-memory
+//! state under one lock. A pending request is a oneshot channel in that cell. One task runs the
+//! deadlines of all groups.
 
 mod budget;
 pub mod cell;
@@ -49,21 +50,21 @@ use crate::machine::group::classic::{ClassicConfig, ClassicGroup, Effects};
 use crate::machine::group::consumer::ConsumerConfig;
 use crate::machine::group::{GroupError, Now};
 
-/// Groups in memory; a new one beyond them is answered as not available.
+/// Maximum groups in memory. Creating another fails with `COORDINATOR_NOT_AVAILABLE (15)`.
 pub const GROUPS_MAX: usize = 1 << 20;
 
-/// What of the configuration groups use.
+/// Configuration of the group coordinator.
 #[derive(Debug, Clone)]
 pub struct GroupConfig {
-    /// Membership.
+    /// Settings for classic groups.
     pub classic: ClassicConfig,
-    /// Offsets.
+    /// Settings for committed offsets.
     pub offsets: OffsetConfig,
-    /// What the members of all groups may take in memory, bytes.
+    /// Memory budget for the members of all groups, in bytes.
     pub members_bytes_max: usize,
-    /// What the offsets of all groups may take, bytes.
+    /// Budget for the offsets of all groups, in bytes.
     pub offsets_bytes_max: usize,
-    /// Members of all groups that were given an id and are expected to come back with it, at most.
+    /// Maximum members, across all groups, that have received an ID but not yet rejoined with it.
     pub pending_max: usize,
 }
 
@@ -79,16 +80,16 @@ impl Default for GroupConfig {
     }
 }
 
-/// An answer, or where it will come.
+/// An immediate or delayed response.
 #[derive(Debug)]
 pub enum Reply<R> {
-    /// Answered.
+    /// The response is ready.
     Now(R),
-    /// Parked: the sender is dropped only when the service is.
+    /// The request is pending. The sender is dropped only when the service is.
     Later(oneshot::Receiver<R>),
 }
 
-/// The service; clones share it. When the last one is dropped its task ends.
+/// A shared handle to the group coordinator. Dropping the last clone ends its deadline task.
 #[derive(Debug, Clone)]
 pub struct Groups {
     shared: Arc<Shared>,
@@ -101,17 +102,17 @@ struct Shared {
     consumers: ConsumerConfig,
     routing: Arc<dyn GroupRouting>,
     cells: RwLock<BTreeMap<Arc<str>, Arc<GroupCell>>>,
-    /// Groups by the time at which they want to be called. One entry a group, or none.
+    /// Groups ordered by their next deadline, with at most one entry per group.
     deadlines: Mutex<BTreeSet<(u64, Arc<str>)>>,
     wake: Arc<Notify>,
     stopped: AtomicBool,
-    /// What the members of all groups take in memory.
+    /// Memory used by the members of all groups.
     members_bytes: AtomicUsize,
-    /// What the offsets of all groups take.
+    /// Size of the offsets of all groups.
     offsets_bytes: AtomicUsize,
-    /// Who was given an id last.
+    /// The most recently issued member IDs.
     expected: Expected,
-    /// Which slots can be answered for.
+    /// The ownership state of each group slot.
     slots: Slots,
     /// Groups whose files are to be read or written.
     writes: Arc<WriteQueue>,
@@ -129,7 +130,7 @@ impl Groups {
         Self::start_with(env, config, ConsumerConfig::default(), routing)
     }
 
-    /// The same, with settings for consumer groups.
+    /// Like [`Groups::start`], with settings for consumer groups.
     pub fn start_with(
         env: &Env,
         config: GroupConfig,
@@ -162,7 +163,7 @@ impl Groups {
         &self.shared.config
     }
 
-    /// The time, by both clocks.
+    /// The current monotonic and wall-clock time.
     pub fn now(&self) -> Now {
         let clock = &self.shared.env.clock;
         Now {
@@ -171,12 +172,12 @@ impl Groups {
         }
     }
 
-    /// Who coordinates a group.
+    /// Finds the coordinator of a group.
     pub fn route(&self, group: &str) -> Route {
         self.shared.routing.route(group)
     }
 
-    /// Whether this broker answers for the group now.
+    /// Checks that this broker can currently serve requests for the group.
     pub fn admit(&self, group: &str) -> Result<(), GroupError> {
         self.check_running()?;
         match self.route(group) {
@@ -191,10 +192,10 @@ impl Groups {
         self.shared.cells.read().get(group).cloned()
     }
 
-    /// The group's cell; a new empty group where none is known.
+    /// Returns the group's cell, creating an empty group if needed.
     ///
     /// # Errors
-    /// [`GroupError::CoordinatorNotAvailable`] beyond [`GROUPS_MAX`]; as [`Groups::admit`].
+    /// [`GroupError::CoordinatorNotAvailable`] at [`GROUPS_MAX`], or as [`Groups::admit`].
     pub fn cell_or_new(&self, group: &str) -> Result<Arc<GroupCell>, GroupError> {
         if let Some(cell) = self.cell(group) {
             return Ok(cell);
@@ -204,7 +205,8 @@ impl Groups {
         if let Some(cell) = cells.get(group) {
             return Ok(Arc::clone(cell));
         }
-        // Under the lock: an empty cell in a lost slot would hide the file from the next takeover.
+        // Check under the lock: an empty cell in a lost slot would hide the group's file from the
+        // next takeover.
         self.admit(group)?;
         if cells.len() >= GROUPS_MAX {
             return Err(GroupError::CoordinatorNotAvailable);
@@ -216,9 +218,8 @@ impl Groups {
         Ok(cell)
     }
 
-    /// Decides on a group under its lock, runs the effects, keeps its deadline, and puts it into
-    /// the queue of the writers if there is something to read or write. `None` if there is no such
-    /// group and it is not to be created.
+    /// Runs `decide` under the group's lock, then applies its effects and schedules any deadline or
+    /// file I/O. Returns `None` if the group does not exist and `create` is false.
     ///
     /// # Errors
     /// As [`Groups::cell_or_new`].
@@ -241,8 +242,8 @@ impl Groups {
             if state.forgotten {
                 continue;
             }
-            // Looked at under the lock: what is parked before this is answered by `stop`, or when
-            // the slot is lost.
+            // INV-G1: check under the lock, so that `stop` or the loss of the slot sees every
+            // pending request and responds to it.
             self.admit(group)?;
             let now = self.now();
             state.keep_time(now);
@@ -251,15 +252,15 @@ impl Groups {
             let refused = create && state.is_missing();
             drop(state);
             if refused {
-                // It was made for a request that left nothing.
+                // The request left the group blank, so drop the cell created for it.
                 self.forget_missing(group);
             }
             return Ok(Some(reply));
         }
     }
 
-    /// Runs the effects of a decision on a group, keeps its deadline, counts what it takes, and
-    /// puts it into the queue of the writers if there is something to read or write.
+    /// Applies a decision's effects, schedules the group's deadline, updates the memory budgets,
+    /// and queues the group if its file must be read or written.
     pub(super) fn carry_out(&self, cell: &Arc<GroupCell>, state: &mut CellState, effects: Effects) {
         state.run(cell.id(), effects);
         self.keep_deadline(cell, state);
@@ -269,8 +270,8 @@ impl Groups {
         }
     }
 
-    /// Drops what is known of a group that is idle; whether it was. Where decided transactions are
-    /// remembered only the members are forgotten.
+    /// Unloads an idle group and returns whether it did. A vacant group that still records
+    /// transaction decisions keeps its cell; only its membership is reset.
     pub fn forget(&self, group: &str) -> bool {
         let idle = |state: &CellState| {
             let idle = state.is_idle();
@@ -293,7 +294,7 @@ impl Groups {
         false
     }
 
-    /// Makes the cell of a group that has a file, unless it has one, and has the file read.
+    /// Creates the cell for a group that has a file, unless the cell exists, and queues the read.
     fn install(&self, group: &str, mut offsets: OffsetState) -> Result<(), GroupError> {
         let now = self.now();
         let mut cells = self.shared.cells.write();
@@ -312,8 +313,8 @@ impl Groups {
         Ok(())
     }
 
-    /// Drops the cell of a group of which nothing is left: it never was there, or it was deleted,
-    /// also where nobody waits for the deletion any more.
+    /// Unloads an idle group that never existed or was deleted, even if no caller is still waiting
+    /// for the deletion.
     fn forget_missing(&self, group: &str) {
         let missing = |state: &CellState| {
             let deleted = state.offsets.book.durable().is_deleted();
@@ -326,12 +327,12 @@ impl Groups {
         }
     }
 
-    /// Every cell there is.
+    /// A snapshot of all cells.
     fn cells(&self) -> Vec<Arc<GroupCell>> {
         self.shared.cells.read().values().cloned().collect()
     }
 
-    /// Drops a cell that `may` go; who waits on it is `told` why.
+    /// Drops a cell if `may` allows it. Its pending requests fail with the error `told`.
     fn drop_cell(
         &self,
         group: &str,
@@ -343,7 +344,7 @@ impl Groups {
         let cell = Arc::clone(cell);
         let mut state = cell.lock();
         if state.offsets.removing && !state.abandoned {
-            // Another cell would write the file at the same time.
+            // A new cell could write the file while it is being removed.
             return Err(GroupError::CoordinatorNotAvailable);
         }
         may(&state)?;
@@ -358,7 +359,8 @@ impl Groups {
         Ok(())
     }
 
-    /// Refuses what comes and answers what waits: the clients look for a coordinator elsewhere.
+    /// Rejects new requests, and pending joins and syncs, with `NOT_COORDINATOR (16)`, so that
+    /// clients look up the coordinator again (INV-G1).
     pub fn stop(&self) {
         self.shared.stopped.store(true, Ordering::Release);
         let now = self.now();

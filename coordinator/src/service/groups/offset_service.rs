@@ -1,4 +1,4 @@
-//! The service that keeps offsets: its tasks, and the slots that it owns.
+//! The offset service: starts its background tasks and tracks the slots that it owns.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use super::writers::{OffsetCounters, WriteQueue, Writer};
 use super::{Groups, Route};
 use crate::service::cluster::ClusterView;
 
-/// The service; clones share it. When the last one is dropped its tasks end.
+/// A shared handle to the offset service. Dropping the last clone ends its tasks.
 #[derive(Debug, Clone)]
 pub struct Offsets {
     pub(super) shared: Arc<Shared>,
@@ -37,8 +37,8 @@ impl Drop for Shared {
 }
 
 impl Offsets {
-    /// Starts the service on the slots that this broker owns. Requests for a group are answered
-    /// with a retriable error until its slot is taken over and its file is read.
+    /// Starts the service on the slots that this broker owns. Requests for a group get a retriable
+    /// error until its slot is taken over and its file is read.
     pub fn start(
         env: &Env,
         groups: &Groups,
@@ -77,7 +77,7 @@ impl Offsets {
             queue: Arc::clone(&queue),
             view: view.clone(),
         };
-        // Not on a worker: it looks at every offset there is.
+        // Scanning every offset would block an async worker thread.
         let task = Box::pin(housekeeper.run());
         drop(env.runtime.spawn_io("group-retention", task));
         let shared = Shared {
@@ -92,7 +92,7 @@ impl Offsets {
         }
     }
 
-    /// What happens to the files of groups.
+    /// Counters of group file writes.
     pub fn counters(&self) -> &Arc<OffsetCounters> {
         &self.shared.counters
     }
@@ -110,14 +110,14 @@ impl Offsets {
         slots.loading() > 0 || slots.has_unread(|| groups.cells().iter().any(is_unread))
     }
 
-    /// Makes `owned` the slots of this broker: takes over the new ones, and forgets the others.
+    /// Sets this broker's slots to `owned`: takes over new slots and unloads those not listed.
     pub fn assign(&self, owned: Vec<(u32, OwnerEpoch)>) {
         let next = Assigned::from_iter(owned);
         let assigned = &self.shared.assigned;
         assigned.send_if_modified(|held| std::mem::replace(held, next) != *held);
     }
 
-    /// The slot of a group and the epoch by which this broker holds it, if it does.
+    /// The group's slot and its owner epoch, if this broker holds that slot.
     pub fn held_slot(&self, group: &str) -> Option<(u32, OwnerEpoch)> {
         let groups = &self.shared.groups;
         let Route::Here { slot, .. } = groups.route(group) else {

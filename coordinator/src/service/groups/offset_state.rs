@@ -1,4 +1,4 @@
-//! The offsets of a group in its cell, and who waits for them to become durable.
+//! A group's offsets, the state of its file, and the requests that wait for a durable write.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,18 +12,18 @@ use crate::machine::group::classic::{JoinRefused, JoinReply, Joined, SyncReply, 
 use crate::machine::group::offsets::{Change, Image, OffsetBook, PrepareError};
 use crate::volume::format::{GroupOffsetsFile, Kept};
 
-/// How long to wait at most before a file is tried again that can't be read or written.
+/// Maximum backoff before retrying a failed read or write.
 const AGAIN_MAX: Duration = Duration::from_secs(8);
 
-/// A change that was prepared: ordered, and durable later.
+/// A prepared change: its order is fixed, but it may not be durable yet.
 #[derive(Debug)]
 pub struct Pending(oneshot::Receiver<Result<(), GroupError>>);
 
 impl Pending {
-    /// One that is concluded already.
+    /// A change that needs no wait.
     pub(super) fn concluded() -> Self {
         let (done, wait) = oneshot::channel();
-        // The receiver is right here.
+        // Cannot fail: the receiver is still alive.
         done.send(Ok(())).unwrap_or_default();
         Self(wait)
     }
@@ -31,19 +31,19 @@ impl Pending {
     /// Waits until the change is durable.
     ///
     /// # Errors
-    /// [`GroupError::CoordinatorNotAvailable`] when it is not, or may not be;
-    /// [`GroupError::NotCoordinator`] when another process has the group.
+    /// [`GroupError::CoordinatorNotAvailable`] if the write failed or its outcome is unknown;
+    /// [`GroupError::NotCoordinator`] if another process owns the group.
     pub async fn durable(self) -> Result<(), GroupError> {
         self.0.await.unwrap_or(Err(GroupError::NotCoordinator))
     }
 }
 
-/// Who hears that a change is durable, or that it is not.
+/// A request that waits for the outcome of a write.
 #[derive(Debug)]
 enum Waiting {
-    /// Who prepared it.
+    /// The request that prepared the change.
     Change(oneshot::Sender<Result<(), GroupError>>),
-    /// A SyncGroup that was decided behind it.
+    /// A SyncGroup that was decided after the change.
     Sync(oneshot::Sender<SyncReply>, Synced),
     /// A JoinGroup in a consumer group.
     Join(oneshot::Sender<JoinReply>, Joined),
@@ -63,7 +63,7 @@ impl Waiting {
     }
 }
 
-/// The offsets of a group. What waits is bounded by the requests that were admitted.
+/// A group's offsets and file state. The number of waiters is bounded by the admitted requests.
 #[derive(Debug, Default)]
 #[allow(
     clippy::struct_excessive_bools,
@@ -72,18 +72,18 @@ impl Waiting {
 pub struct OffsetState {
     /// The offsets.
     pub book: OffsetBook,
-    /// What the file has besides.
+    /// The file's other fields, which every write preserves.
     kept: Kept,
     waiting: VecDeque<(Change, Waiting)>,
-    /// The last try to read the file failed.
+    /// The last read of the file failed.
     unreadable: bool,
-    /// How often in a row its file could not be read or written.
+    /// Consecutive failed reads or writes.
     failures: u32,
-    /// There is a file, as far as is known.
+    /// The file is known to exist.
     filed: bool,
-    /// The file is to be removed, or is being: the cell must stay as long.
+    /// The file's removal is scheduled or in flight. The cell must stay until it is done.
     pub(super) removing: bool,
-    /// The group is in the queue of the writers, with one of them, or waits to be tried again.
+    /// The group is in the write queue, held by a writer, or waiting for a retry.
     queued: bool,
 }
 
@@ -94,12 +94,12 @@ pub(super) enum Work {
     Read,
     /// Write the image.
     Write(Image, Kept),
-    /// Remove the file: nothing is left of the group.
+    /// Remove the file of a deleted group.
     Remove,
 }
 
 impl OffsetState {
-    /// Of a group whose file is still to be read.
+    /// The state of a group whose file has not been read yet.
     pub(super) fn unread() -> Self {
         if planted(Fault::OffsetsNotRead) {
             return Self::default();
@@ -110,13 +110,13 @@ impl OffsetState {
         }
     }
 
-    /// Whether nothing shows that there is a group, and nothing is under way. A writer that has
-    /// just written its deletion may still hold it: it has nothing more to do with it.
+    /// Whether the group has no stored state and no change in flight. A writer that has just
+    /// written its deletion may still hold the cell, but has no more work for it.
     pub fn is_blank(&self) -> bool {
         self.book.is_blank() && self.waiting.is_empty()
     }
 
-    /// Why nothing can be read or decided now.
+    /// Fails while the file must be read or rewritten before offsets can be served.
     pub(super) fn check(&self) -> Result<(), GroupError> {
         if self.book.is_settled() {
             Ok(())
@@ -133,11 +133,10 @@ impl OffsetState {
         Ok(())
     }
 
-    /// Whether it is known that there is a group. One whose file can't be read counts as if there
-    /// were none.
+    /// Whether the group's file has been read. A group with an unreadable file counts as absent.
     ///
     /// # Errors
-    /// [`GroupError::CoordinatorLoading`] until the file was looked at.
+    /// [`GroupError::CoordinatorLoading`] until the first read has been attempted.
     pub(super) fn check_seen(&self) -> Result<bool, GroupError> {
         match self.book.is_unread() {
             true if !self.unreadable => Err(GroupError::CoordinatorLoading),
@@ -145,12 +144,12 @@ impl OffsetState {
         }
     }
 
-    /// The file could not be read.
+    /// Records a failed read.
     pub(super) fn not_read(&mut self) {
         self.unreadable = true;
     }
 
-    /// Waits for a prepared change.
+    /// Registers a waiter that completes once the prepared change is durable (INV-G2).
     pub(super) fn pending(
         &mut self,
         prepared: Result<Change, PrepareError>,
@@ -167,9 +166,8 @@ impl OffsetState {
         Ok(Pending(wait))
     }
 
-    /// Answers a SyncGroup when everything is durable that was prepared before it: what was
-    /// accepted of the generations before, which its member may read next, and that there is a
-    /// group.
+    /// Responds to a SyncGroup once all earlier changes are durable. These include the group's
+    /// creation, and commits of earlier generations, which the member may fetch next.
     pub(super) fn answer_sync(&mut self, waits: oneshot::Sender<SyncReply>, synced: Synced) {
         self.answer(Waiting::Sync(waits, synced));
     }
@@ -193,7 +191,7 @@ impl OffsetState {
         }
     }
 
-    /// Whether the group is to be put into the queue now: there is work, and it is not in it.
+    /// Returns true, and marks the group as queued, if it needs I/O and is not queued yet.
     pub(super) fn wants_queue(&mut self) -> bool {
         let work = self.book.must_read() || self.book.must_write() || self.removing;
         let wants = work && !self.queued;
@@ -201,7 +199,7 @@ impl OffsetState {
         wants
     }
 
-    /// What there is to do. Without anything the group leaves the queue.
+    /// The next file operation. If there is none, the group is no longer marked as queued.
     pub(super) fn work(&mut self) -> Option<Work> {
         let work = if self.book.must_read() {
             Some(Work::Read)
@@ -228,7 +226,7 @@ impl OffsetState {
         self.book.reloaded(table);
     }
 
-    /// Its file could not be read or written; how long to wait before it is tried again.
+    /// Counts a failed read or write, and returns the backoff before the retry.
     pub(super) fn failed(&mut self) -> Duration {
         let wait = AGAIN.saturating_mul(1 << self.failures.min(16));
         self.failures = self.failures.saturating_add(1);
@@ -242,14 +240,14 @@ impl OffsetState {
         self.conclude(image.change, Ok(()));
     }
 
-    /// Plans that the file goes, if there is one that says that the group is deleted, and nothing
-    /// that other writers have to say.
+    /// Schedules the file's removal if it records the group's deletion and has no unknown fields
+    /// from other writers.
     pub(super) fn plan_removal(&mut self) {
         let over = self.is_blank() && self.book.durable().is_deleted();
         self.removing = over && self.filed && self.kept.extra.is_empty();
     }
 
-    /// The file is gone, or stays until the slot is taken over again.
+    /// Records a removal attempt. If it failed, the file stays until the slot's next takeover.
     pub(super) fn removed(&mut self) {
         self.removing = false;
         self.filed = false;
@@ -266,7 +264,7 @@ impl OffsetState {
         self.conclude(change, Err(GroupError::CoordinatorNotAvailable));
     }
 
-    /// Another process has the group: nothing is known of it any more.
+    /// Invalidates the state and fails all waiters, because another process owns the group.
     pub(super) fn lost(&mut self) {
         let change = self.book.maybe_written();
         self.conclude(change, Err(GroupError::NotCoordinator));

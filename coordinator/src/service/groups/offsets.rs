@@ -1,7 +1,7 @@
 //! The offsets of the groups that this broker coordinates.
 //!
-//! A change is decided and prepared under the lock of its group's cell, which orders it; it is
-//! answered when the file that has it is durable, and seen by OffsetFetch from then on.
+//! A change is validated and prepared under its group's lock, which fixes its order. It is
+//! acknowledged, and visible to OffsetFetch, only once the group's file is durable (INV-G2).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::machine::group::offsets::{
 use crate::machine::group::{GroupError, Now};
 use crate::service::cluster::TopicIndex;
 
-/// What of the configuration offsets use.
+/// Settings for committed offsets.
 #[derive(Debug, Clone)]
 pub struct OffsetConfig {
     /// `offset.metadata.max.bytes`.
@@ -50,22 +50,22 @@ pub struct TopicPartitions {
     pub partitions: Vec<i32>,
 }
 
-/// OffsetCommit.
+/// An OffsetCommit request.
 #[derive(Debug, Clone)]
 pub struct OffsetCommit<'a> {
-    /// Who commits.
+    /// The committing member.
     pub caller: Caller<'a>,
-    /// The generation; negative outside of membership.
+    /// The generation. It is negative for a consumer that does not use group membership.
     pub generation: i32,
-    /// The offsets, of partitions that exist.
+    /// The offsets to commit. Their partitions must exist.
     pub offsets: Vec<NewOffset>,
-    /// How long the client wants them kept, milliseconds (v2-4).
+    /// The retention that the client requested, in milliseconds (v2-4).
     pub retention_ms: Option<i64>,
-    /// The answer for a member of a group that does not exist.
+    /// The error for a member whose group does not exist.
     pub missing: GroupError,
 }
 
-/// What a partition has.
+/// The OffsetFetch result for one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FetchedOffset {
     /// A committed offset.
@@ -77,13 +77,13 @@ pub enum FetchedOffset {
         /// The client's metadata.
         metadata: Arc<str>,
     },
-    /// None.
+    /// No offset is committed.
     None,
-    /// A transaction with an offset of it is open.
+    /// An open transaction has staged an offset for this partition.
     Unstable,
 }
 
-/// The partitions of one topic, as asked or by number.
+/// The results for one topic, in request order, or by partition number when fetching all.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchedTopic {
     /// Its name.
@@ -92,8 +92,7 @@ pub struct FetchedTopic {
     pub partitions: Vec<(i32, FetchedOffset)>,
 }
 
-/// Whether an offset of a topic of this name, with the id that it had at the commit, is of a topic
-/// that is gone.
+/// Whether an offset's topic was deleted or recreated. `id` is the topic ID at commit time.
 pub(super) fn is_gone(topics: &TopicIndex, name: &str, id: Option<Uuid>) -> bool {
     let Some(id) = id else {
         return false;
@@ -103,19 +102,19 @@ pub(super) fn is_gone(topics: &TopicIndex, name: &str, id: Option<Uuid>) -> bool
 }
 
 impl Offsets {
-    /// OffsetCommit. When it returns, the commit is ordered behind those before it.
+    /// Handles OffsetCommit. On return, the commit is ordered after all earlier ones.
     ///
     /// # Errors
-    /// As the membership of the group demands; [`GroupError::CoordinatorLoading`] while its file
-    /// can't be read; [`GroupError::OffsetsTooLarge`]; [`GroupError::CoordinatorNotAvailable`]
-    /// where the offsets of all groups take too much.
+    /// A membership error; [`GroupError::CoordinatorLoading`] while the group's file is unreadable;
+    /// [`GroupError::OffsetsTooLarge`]; or [`GroupError::CoordinatorNotAvailable`] if the offset
+    /// budget is exhausted.
     pub fn commit(&self, group: &str, commit: OffsetCommit<'_>) -> Result<Pending, GroupError> {
         self.commit_by_epoch(group, commit, true)
             .map_err(ConsumerError::classic)
     }
 
-    /// The same with the reasons of consumer groups. `has_epoch` says whether the request is of a
-    /// version that carries a member epoch.
+    /// Like [`Offsets::commit`], with the errors of consumer groups. `has_epoch` is true if the
+    /// request version carries a member epoch.
     ///
     /// # Errors
     /// As [`Offsets::commit`].
@@ -161,7 +160,7 @@ impl Offsets {
         committed.unwrap_or(Err(missing.into()))
     }
 
-    /// OffsetFetch of the partitions that are `asked` for, or of all that have an offset.
+    /// Handles OffsetFetch for the partitions in `asked`, or for all that have an offset.
     ///
     /// # Errors
     /// [`GroupError::CoordinatorLoading`] while the group's file can't be read.
@@ -179,12 +178,12 @@ impl Offsets {
         fetched.unwrap_or_else(|| Ok(nothing(asked)))
     }
 
-    /// OffsetDelete: an outcome for each topic, and the wait for those that are deleted.
+    /// Handles OffsetDelete. Returns one result per topic, and the pending write.
     ///
     /// # Errors
-    /// [`GroupError::InvalidGroupId`] of a group without a name, [`GroupError::GroupIdNotFound`],
-    /// [`GroupError::NonEmptyGroup`] of members that are no consumers of topics, and as
-    /// [`Offsets::fetch`].
+    /// [`GroupError::InvalidGroupId`] for an empty group ID, [`GroupError::GroupIdNotFound`],
+    /// [`GroupError::NonEmptyGroup`] if the group has members of another protocol type than
+    /// `consumer`, and as [`Offsets::fetch`].
     pub fn delete(
         &self,
         group: &str,
@@ -205,7 +204,7 @@ impl Offsets {
             }
             let mut keys = Vec::new();
             let outcomes = topics.iter().map(|asked| {
-                // What members subscribe to that have not come back is not known.
+                // The subscriptions of members that have not rejoined yet are unknown.
                 if awaiting || state.is_subscribed_to(&asked.topic) {
                     return Err(GroupError::SubscribedToTopic);
                 }
@@ -220,8 +219,8 @@ impl Offsets {
         deleted.unwrap_or(Err(GroupError::GroupIdNotFound))
     }
 
-    /// DeleteGroups: deletes a group without members. When it returns, the deletion is ordered; the
-    /// group's file says so when the future is done.
+    /// Handles DeleteGroups for one empty group. The deletion is ordered when this call returns,
+    /// and durable when the future completes.
     ///
     /// # Errors
     /// Of the future: [`GroupError::GroupIdNotFound`], [`GroupError::NonEmptyGroup`], and as
@@ -249,13 +248,13 @@ impl Offsets {
         async move {
             let deleted = deleted?.unwrap_or(Err(GroupError::GroupIdNotFound));
             deleted?.durable().await?;
-            // Somebody may have joined or committed meanwhile: then it is a new group.
+            // If a client has joined or committed meanwhile, this is a new group and stays loaded.
             groups.forget(&group);
             Ok(())
         }
     }
 
-    /// Stages the offsets of a transaction (TxnOffsetCommit). The transaction itself was checked.
+    /// Stages offsets for TxnOffsetCommit. The caller has already verified the transaction.
     ///
     /// # Errors
     /// As [`Offsets::commit`], and [`StageError`] inside.
@@ -283,8 +282,8 @@ impl Offsets {
                 None => state.classic.check_txn_commit(caller, generation)?,
             }
             state.offsets.check()?;
-            // The name may have got to another topic since the request came: offsets that were
-            // committed for that one must not go.
+            // The topic may have been recreated since the request arrived. Staging for the old
+            // topic must not discard offsets committed for the new one.
             let topics = Arc::clone(&view.borrow().topics);
             let mut named = offsets.iter();
             if named.any(|new| is_gone(&topics, &new.topic, Some(new.topic_id))) {
@@ -306,15 +305,16 @@ impl Offsets {
         staged.unwrap_or(Err(GroupError::IllegalGeneration))
     }
 
-    /// Ends a transaction for a group; a repeat waits for the first and changes nothing. `None`
-    /// inside: an earlier transaction of the producer is still open here. It is remembered of a
-    /// group that does not exist, too: an offset of it may still be under way.
+    /// Commits or drops a transaction's staged offsets. A duplicate waits for the first call and
+    /// changes nothing. Returns `Ok(None)` if an earlier transaction of the producer is still open
+    /// here. The decision is recorded even for a missing group, because a TxnOffsetCommit may still
+    /// be in flight.
     ///
     /// # Errors
     /// As [`Offsets::fetch`].
     pub fn decide(&self, group: &str, end: TxnEnd) -> Result<Option<Pending>, GroupError> {
         if group.is_empty() {
-            // Of which nothing can be staged.
+            // No offsets can be staged under an empty group ID.
             return Ok(Some(Pending::concluded()));
         }
         let decided = self.on_cell(group, true, |state, now| {
@@ -335,7 +335,7 @@ impl Offsets {
         decided.unwrap_or(Err(GroupError::CoordinatorNotAvailable))
     }
 
-    /// Decides on the offsets of a group.
+    /// Admits a request, and runs `decide` under the group's lock.
     pub(super) fn on_cell<R>(
         &self,
         group: &str,
@@ -344,7 +344,7 @@ impl Offsets {
     ) -> Result<Option<R>, GroupError> {
         let groups = &self.shared.groups;
         groups.admit(group)?;
-        // A damaged file under a hashed name may be the group's.
+        // A corrupt file with a hashed name may belong to this group.
         let create = create || groups.shared.slots.may_be_untold(group);
         groups.decide(group, create, |state, now| {
             (decide(state, now), Effects::default())
@@ -352,7 +352,7 @@ impl Offsets {
     }
 }
 
-/// What is to be remembered of a group's members.
+/// The membership summary that is stored with the group's offsets.
 pub(super) fn membership(state: &CellState) -> Membership {
     if let Some(consumer) = &state.consumer {
         return Membership {
@@ -366,7 +366,7 @@ pub(super) fn membership(state: &CellState) -> Membership {
             empty_since_ms: state.classic.empty_since(),
         };
     }
-    // None since this process began: what the file says still holds.
+    // No member has joined since the group was loaded, so the stored summary still applies.
     let table = state.offsets.book.ahead();
     let empty_since = state.classic.empty_since().filter(|_| !state.is_awaiting());
     Membership {
@@ -375,7 +375,6 @@ pub(super) fn membership(state: &CellState) -> Membership {
     }
 }
 
-/// Whether the group is stable.
 pub(super) fn is_stable(state: &CellState) -> bool {
     state.classic.state() == ClassicState::Stable
 }
@@ -427,7 +426,7 @@ fn fetch_in(
         .collect()
 }
 
-/// The answer for a group that does not exist.
+/// The OffsetFetch result for a group that does not exist.
 fn nothing(asked: Option<&[TopicPartitions]>) -> Vec<FetchedTopic> {
     let none = |asked: &TopicPartitions| FetchedTopic {
         topic: Arc::clone(&asked.topic),

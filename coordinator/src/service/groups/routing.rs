@@ -1,4 +1,4 @@
-//! Who coordinates a group, by the assignment.
+//! Finds a group's coordinator in the cluster's slot assignment.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -7,25 +7,25 @@ use store_adapter::ids::BrokerId;
 
 use crate::service::cluster::{ClusterNode, ClusterView};
 
-/// Where a group is coordinated.
+/// A group's coordinator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Route {
-    /// By this broker.
+    /// This broker.
     Here {
         /// The group slot.
         slot: u32,
-        /// The epoch by which this broker owns it.
+        /// The assignment epoch at which this broker received the slot.
         epoch: u32,
     },
-    /// By another broker.
+    /// Another broker.
     Broker(BrokerId),
-    /// By nobody yet.
+    /// No broker is assigned yet.
     Nobody,
 }
 
 /// The assignment of groups to brokers.
 pub trait GroupRouting: Send + Sync + Debug + 'static {
-    /// Who coordinates `group`.
+    /// Finds the coordinator of `group`.
     fn route(&self, group: &str) -> Route;
     /// False while this broker is out of touch with its cluster.
     fn is_current(&self) -> bool {

@@ -1,4 +1,4 @@
-//! Which group slots this process can answer for.
+//! Tracks which group slots this process can serve.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,19 +11,19 @@ use super::offset_state::OffsetState;
 use crate::machine::group::GroupError;
 use crate::volume::layout;
 
-/// What is known of a slot.
+/// The ownership state of a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// It is being taken over: which groups it has is not known yet.
+    /// A takeover is in progress, and the slot's groups are not known yet.
     Loading,
     /// Its groups are known.
     Ready,
-    /// Another process has it.
+    /// Another process owns it.
     Lost,
 }
 
-/// The slots. Where groups have no files every slot can be answered for; where they have, only
-/// one that this process has taken over by the assigned epoch.
+/// The state of all slots. Without group files, every slot can be served. With them, a slot is
+/// served only after this process has taken it over at the assigned epoch.
 #[derive(Debug, Default)]
 pub(super) struct Slots {
     phases: RwLock<BTreeMap<u32, (Phase, OwnerEpoch)>>,
@@ -33,23 +33,23 @@ pub(super) struct Slots {
     filed: AtomicBool,
     /// Whether a slot became ready since all group files were last found to be read.
     may_have_unread: Mutex<bool>,
-    /// Files under hashed names that do not tell their group, which are damaged or could not be
-    /// read, with their slots. At most one a file.
+    /// Files with hashed names whose group ID is unknown because they are corrupt or unreadable.
+    /// Maps each file name to its slot.
     untold: RwLock<BTreeMap<String, u32>>,
 }
 
 impl Slots {
-    /// Begins to take a slot over.
+    /// Marks a slot as loading at `epoch`.
     pub(super) fn begin(&self, slot: u32, epoch: OwnerEpoch) {
         self.phases.write().insert(slot, (Phase::Loading, epoch));
     }
 
-    /// From now on groups have files.
+    /// Records that groups are stored in files, so slots need a takeover.
     pub(super) fn set_filed(&self) {
         self.filed.store(true, Ordering::Relaxed);
     }
 
-    /// A lost slot stays lost until it is begun again.
+    /// Sets a slot's phase. A lost slot stays lost until the next `begin`.
     pub(super) fn set(&self, slot: u32, phase: Phase) {
         if phase == Phase::Ready {
             *self.may_have_unread.lock() = true;
@@ -64,13 +64,13 @@ impl Slots {
         }
     }
 
-    /// The epoch by which a slot is held.
+    /// The owner epoch of a slot that this process holds.
     pub(super) fn epoch(&self, slot: u32) -> Option<OwnerEpoch> {
         let held = self.phases.read().get(&slot).copied();
         held.and_then(|(phase, epoch)| (phase != Phase::Lost).then_some(epoch))
     }
 
-    /// Whether requests for groups of a slot, which is assigned by `epoch`, can be answered.
+    /// Checks that a slot, which is assigned at `epoch`, can serve requests.
     pub(super) fn check(&self, slot: u32, epoch: u32) -> Result<(), GroupError> {
         match self.phases.read().get(&slot) {
             Some((_, held)) if held.assignment != epoch => Err(GroupError::NotCoordinator),
@@ -81,7 +81,7 @@ impl Slots {
         }
     }
 
-    /// Slots that are not ready, and not lost.
+    /// The number of slots that are still loading.
     pub(super) fn loading(&self) -> usize {
         let phases = self.phases.read();
         let loading = phases.values().filter(|held| held.0 == Phase::Loading);
@@ -96,33 +96,33 @@ impl Slots {
         *unread
     }
 
-    /// To be held while a group's file is read or written.
+    /// Returns a guard to hold while a group's file is read or written.
     pub(super) fn at_work(&self) -> watch::Receiver<()> {
         self.shift.lock().subscribe()
     }
 
-    /// Waits for the work that began before this call. It must not continue under a new claim.
+    /// Waits for file I/O that began before this call. It must not continue under a new claim.
     pub(super) async fn finish_work(&self) {
         let before = std::mem::take(&mut *self.shift.lock());
         before.closed().await;
     }
 
-    /// A file with this name does not tell its group.
+    /// Marks a file as unidentified: its group ID could not be read.
     pub(super) fn set_untold(&self, slot: u32, file_name: String) {
         self.untold.write().insert(file_name, slot);
     }
 
-    /// The files that do not tell their group, with their slots.
+    /// The unidentified files, with their slots.
     pub(super) fn untold(&self) -> BTreeMap<String, u32> {
         self.untold.read().clone()
     }
 
-    /// What became of the file with this name is known.
+    /// Clears a file's unidentified mark.
     pub(super) fn is_told(&self, file_name: &str) {
         self.untold.write().remove(file_name);
     }
 
-    /// The group's file was read: whether there is one is known.
+    /// Clears the mark from every file name that the group may use, after a successful read.
     pub(super) fn told(&self, group: &str) {
         if !self.untold.read().is_empty() {
             let mut untold = self.untold.write();
@@ -132,13 +132,13 @@ impl Slots {
         }
     }
 
-    /// Whether such a file may be the group's: it has to be read before the group is answered.
+    /// Whether an unidentified file may belong to the group, and so must be read before serving it.
     pub(super) fn may_be_untold(&self, group: &str) -> bool {
         let untold = self.untold.read();
         !untold.is_empty() && file_names(group).any(|name| untold.contains_key(&name))
     }
 
-    /// The offsets of a group that nothing is known of.
+    /// The initial offset state for a group that has no cell.
     pub(super) fn new_state(&self, group: &str) -> OffsetState {
         if self.may_be_untold(group) {
             OffsetState::unread()

@@ -1,8 +1,8 @@
-//! The io tasks that read and write the files of groups.
+//! The I/O tasks that read and write group files.
 //!
-//! A group is in their queue at most once, so that its file has one writer at a time; all changes
-//! that were prepared while a write was under way share the next. Different groups are written side
-//! by side, by as many tasks as were ever needed at once.
+//! A group is queued at most once, so its file has one writer at a time. All changes prepared
+//! during a write share the next one. Different groups are written concurrently, by a pool of tasks
+//! that grows on demand and never shrinks.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -19,34 +19,34 @@ use super::{CellState, GroupCell, Groups, Route};
 use crate::machine::group::offsets::Image;
 use crate::volume::format::{GroupOffsetsFile, Kept};
 
-/// Files that are read or written side by side at most: file systems let them share the commits of
-/// their journal. With more of them, what comes meanwhile is in more and emptier writes.
+/// Maximum concurrent reads and writes. Concurrent writes share file system journal commits, but
+/// with more writers each write would batch fewer changes.
 const WRITERS_MAX: usize = 16;
 
-/// What happens to the files of groups.
+/// Counters of group file writes.
 #[derive(Debug, Default)]
 pub struct OffsetCounters {
-    /// Files that were replaced: a sync of each, and of the directory one for all that wait for it.
+    /// Files replaced. Each costs one file sync; concurrent writes share a directory sync.
     pub writes: AtomicU64,
-    /// Replaces that failed or whose outcome is not known.
+    /// Writes that failed or whose outcome is unknown.
     pub failed_writes: AtomicU64,
 }
 
-/// When to try again, and the group.
+/// The retry time and the group ID.
 type Retry = (Duration, Arc<str>);
 
-/// Groups that have work, in order. Bounded by the number of groups.
+/// A FIFO queue of groups that need file I/O. It is bounded by the number of groups.
 #[derive(Debug)]
 pub(super) struct WriteQueue {
     groups: Mutex<VecDeque<Arc<GroupCell>>>,
     ready: Semaphore,
-    /// Tasks that take groups out.
+    /// The number of writer tasks.
     writers: AtomicUsize,
-    /// Those of them that have none.
+    /// The number of idle writer tasks.
     free: AtomicUsize,
-    /// Groups whose file could not be read or written, by the time at which to try again.
+    /// Groups whose file could not be read or written, ordered by retry time.
     failed: Mutex<BTreeMap<Retry, Arc<GroupCell>>>,
-    /// Notified when there is something to try again.
+    /// Notified when a retry is scheduled.
     pub(super) again: Notify,
 }
 
@@ -67,14 +67,14 @@ impl WriteQueue {
         self.ready.add_permits(1);
     }
 
-    /// Keeps a group until it is to be tried again.
+    /// Schedules a retry of the group at `until`.
     fn put_off(&self, group: Arc<GroupCell>, until: Duration) {
         let key = (until, Arc::clone(group.id()));
         self.failed.lock().insert(key, group);
         self.again.notify_one();
     }
 
-    /// Puts what failed and is to be tried again by `now` into the queue; when to call it next.
+    /// Queues the retries that are due at `now`, and returns the time of the next one.
     pub(super) fn retry(&self, now: Duration) -> Option<Duration> {
         loop {
             let (_, group) = {
@@ -89,7 +89,7 @@ impl WriteQueue {
         }
     }
 
-    /// Ends the writers, behind what they do now.
+    /// Stops the writers once they finish their current work.
     pub(super) fn close(&self) {
         self.ready.close();
     }
@@ -105,7 +105,7 @@ impl WriteQueue {
         self.groups.lock().pop_front()
     }
 
-    /// Counts one more writer, which is free; false if there may not be more.
+    /// Registers a new idle writer. Returns false at `WRITERS_MAX`.
     fn add_writer(&self) -> bool {
         let one_more = |writers| (writers < WRITERS_MAX).then_some(writers + 1);
         let (set, fetch) = (Ordering::Relaxed, Ordering::Relaxed);
@@ -115,7 +115,7 @@ impl WriteQueue {
     }
 }
 
-/// One io task.
+/// One I/O task of the writer pool.
 #[derive(Debug, Clone)]
 pub(super) struct Writer {
     pub(super) env: Env,
@@ -125,19 +125,19 @@ pub(super) struct Writer {
     pub(super) counters: Arc<OffsetCounters>,
 }
 
-/// How a piece of work ended.
+/// The outcome of one read, write or removal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Done {
-    /// Look for more.
+    /// Finished; check the group for more work.
     Well,
-    /// Look again later.
+    /// Failed; retry after a backoff.
     Later,
-    /// The slot is another process's.
+    /// Another process owns the slot.
     Lost,
 }
 
 impl Writer {
-    /// Starts one more writer, if there may be more.
+    /// Starts another writer, unless the pool is full.
     pub(super) fn start(&self) {
         if self.queue.add_writer() {
             let task = self.clone().run();
@@ -145,7 +145,7 @@ impl Writer {
         }
     }
 
-    /// Works until the queue is closed. There is always a writer that is free, up to the most.
+    /// Runs until the queue is closed. The last idle writer starts another when it takes a group.
     fn run(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             while let Some(group) = self.queue.next().await {
@@ -158,7 +158,7 @@ impl Writer {
         })
     }
 
-    /// Does one piece of a group's work, and puts it back if there is more.
+    /// Runs one file operation for a group, and requeues the group if it has more.
     async fn serve(&self, cell: Arc<GroupCell>) {
         let _at_work = self.groups.shared.slots.at_work();
         let Route::Here { slot, .. } = self.groups.route(cell.id()) else {
@@ -222,8 +222,8 @@ impl Writer {
         }
     }
 
-    /// Removes a file of which nothing is left. What can't be removed now is looked at again when
-    /// the slot is taken over the next time.
+    /// Removes the file of a deleted group. A failed removal is retried at the slot's next
+    /// takeover.
     async fn remove(&self, cell: &GroupCell, slot: u32) -> Done {
         let outcome = self.files.remove(slot, cell.id()).await;
         if outcome == Err(GroupFileError::Stale) {
@@ -268,7 +268,7 @@ impl Writer {
             Err(error) => {
                 tracing::warn!(%error, group = %cell.id(), "failed to write group offsets");
                 state.offsets.not_written();
-                // Nothing is left of it, unless the file must be written anyway.
+                // The failed changes were discarded. Retry only if the file still needs a write.
                 if state.offsets.book.is_settled() {
                     Done::Well
                 } else {
