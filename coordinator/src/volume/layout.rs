@@ -1,9 +1,9 @@
-//! Every path of the volume that this crate reads or writes, both directions: [`Place::path`]
-//! formats it, [`Place::parse`] reads it back.
+//! Every volume path that this crate reads or writes. [`Place::path`] formats a path, and
+//! [`Place::parse`] parses one.
 //!
-//! A topic's directory is its Kafka name. Legal names hold only `[a-zA-Z0-9._-]`, so they need no
-//! escaping. A name that is taken, by this layout or by a topic that differs only in case, gets a
-//! suffix such as `+1`. The topics of [`Place`] are such directory names.
+//! A topic's directory has the topic's name. Legal names contain only `[a-zA-Z0-9._-]`, so they
+//! need no escaping. A name that this layout reserves, or that differs only in case from another
+//! topic's, gets a suffix such as `+1`. The topics in [`Place`] are these directory names.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use store_adapter::ids::{BrokerId, OwnerEpoch, ProducerEpoch, ProducerId, ShardId};
@@ -17,9 +17,9 @@ use crate::slot_hash::fnv1a32;
 pub const CLUSTER_DIR: &str = "__cluster";
 /// The embedded store's directory below the volume's root.
 pub const STORE_DIR: &str = "__store";
-/// Where a default set-up keeps the local index, below the data directory.
+/// The default directory of the local index, below the data directory.
 pub const INDEX_DIR: &str = "index";
-/// Claims, tickets and marks of the owned-file primitive, below the cluster directory.
+/// The directory of the files that record area ownership, below the cluster directory.
 pub const OWNERS_DIR: &str = "owners";
 
 const BROKERS_DIR: &str = "brokers";
@@ -33,10 +33,10 @@ const HISTORY_DIR: &str = "txn_history";
 const QUARANTINE_DIR: &str = "quarantine";
 const JSON: &str = ".json";
 
-/// Directories that a volume without `cluster.json` may have and still count as empty, whatever is
-/// in them: what an interrupted first start leaves.
+/// Directories that an interrupted first startup can leave. A volume without `cluster.json` still
+/// counts as empty if it has them, whatever they contain.
 pub const EMPTY_VOLUME_DIRS: [&str; 3] = [CLUSTER_DIR, OWNERS_DIR, QUARANTINE_DIR];
-/// Directories that a start makes, and that are empty on a new volume.
+/// Directories that startup creates. They are empty on a new volume.
 pub const STATE_DIRS: [&str; 5] = [
     BROKERS_DIR,
     PRODUCER_IDS_DIR,
@@ -45,50 +45,51 @@ pub const STATE_DIRS: [&str; 5] = [
     TXN_DIR,
 ];
 
-/// Longest file name that common file systems take, bytes.
+/// Longest file name that common file systems accept, in bytes.
 const NAME_LEN_MAX: usize = 255;
 
-/// One file of the volume.
+/// Identifies one file on the volume.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Place {
-    /// What cluster this volume is.
+    /// The cluster's ID, features and dynamic broker configs.
     Cluster,
-    /// Who leads what.
+    /// The assignment of partitions, slots and shards to brokers.
     Assignment,
     /// Registration and heartbeat of a broker.
     Broker(BrokerId),
     /// The first producer id not yet reserved by a broker.
     ProducerIds(BrokerId),
-    /// Proof that a topic is gone.
+    /// The tombstone of a deleted topic.
     TopicDeleted(Uuid),
-    /// The offsets of a group, by the group.
+    /// A group's offsets, by group ID.
     GroupOffsets(String),
     /// The transactional ids of a slot.
     TxnSlot(u32),
-    /// What a slot was before its last take-over.
+    /// A copy of a slot's file from before its last takeover.
     TxnSlotPrevious(u32),
     /// The fences that a broker publishes.
     ProducerFences(BrokerId),
-    /// Markers that a broker is to write: by the producer and the epoch of the records.
+    /// A marker queue entry, by receiving broker, producer ID and the epoch of the records.
     MarkerQueue(BrokerId, ProducerId, ProducerEpoch),
-    /// The same, when it has written those of the transaction of that number.
+    /// A marker queue entry that the receiver has applied; the last field is the transaction
+    /// number.
     MarkerDone(BrokerId, ProducerId, ProducerEpoch, u64),
-    /// Transitions of a slot: by its owner's epoch and the number of the file.
+    /// A transaction history file, by slot, owner epoch and file number.
     TxnHistory(u32, OwnerEpoch, u64),
     /// A topic's configs.
     TopicConfig(String),
-    /// A topic's identity; its replace commits the creation.
+    /// A topic's identity. Writing this file commits the topic's creation.
     TopicId(String),
-    /// A partition's epoch and bounds.
+    /// A partition's leader epoch, log start offset and high watermark.
     Manifest(String, u32),
-    /// A partition's dedupe windows.
+    /// A partition's producer snapshot, with the deduplication windows.
     ProducerState(String, u32),
     /// A partition's open and aborted transactions.
     TxnIndex(String, u32),
 }
 
 impl Place {
-    /// Where it lies.
+    /// The file's path.
     pub fn path(&self) -> VolumePath {
         let below = |dir: &str, name: String| cluster_dir().join(dir).join(&name);
         match self {
@@ -118,7 +119,7 @@ impl Place {
         }
     }
 
-    /// What lies at `path`; `None` for names that this layout does not know.
+    /// The file at `path`; `None` for names that this layout does not know.
     pub fn parse(path: &VolumePath) -> Option<Self> {
         let parts: Vec<&str> = path.as_str().split('/').collect();
         match parts.as_slice() {
@@ -154,8 +155,8 @@ const DONE: &str = ".done";
 const JSONL: &str = ".jsonl";
 const TXN_DIRS: [&str; 4] = [TXN_DIR, FENCES_DIR, QUEUE_DIR, HISTORY_DIR];
 
-/// Reads what lies in the directories of transactions, below the cluster directory. A name that
-/// would not be written is none.
+/// Parses a path in a transaction directory, relative to the cluster directory. Accepts only the
+/// exact spelling that [`Place::path`] produces.
 fn txn_place(parts: &[&str]) -> Option<Place> {
     let place = match *parts {
         [TXN_DIR, name] => {
@@ -198,39 +199,39 @@ fn txn_place(parts: &[&str]) -> Option<Place> {
     (name == parts.join("/")).then_some(place)
 }
 
-/// Where the slots of transactional ids lie.
+/// The directory of the transaction slot files.
 pub fn txn_dir() -> VolumePath {
     cluster_dir().join(TXN_DIR)
 }
 
-/// Where fences lie.
+/// The directory of the producer fence files.
 pub fn fences_dir() -> VolumePath {
     cluster_dir().join(FENCES_DIR)
 }
 
-/// Where the blocks of producer ids lie.
+/// The directory of the producer ID block files.
 pub fn producer_ids_dir() -> VolumePath {
     cluster_dir().join(PRODUCER_IDS_DIR)
 }
 
-/// Where the queues of markers lie, a directory a broker.
+/// The directory of the marker queues, with one subdirectory per broker.
 pub fn marker_queues_dir() -> VolumePath {
     cluster_dir().join(QUEUE_DIR)
 }
 
-/// The broker whose queue of markers a directory is; `None` for other names.
+/// The broker whose marker queue is `dir`; `None` for any other directory.
 pub fn marker_queue_owner(dir: &VolumePath) -> Option<BrokerId> {
     let owner = BrokerId::from_name(dir.file_name().strip_prefix("to-")?)?;
     (marker_queue_dir(owner) == *dir).then_some(owner)
 }
 
-/// Where the markers lie that a broker is to write.
+/// The directory of a broker's marker queue.
 pub fn marker_queue_dir(to: BrokerId) -> VolumePath {
     let name = format!("to-{}", to.name());
     cluster_dir().join(QUEUE_DIR).join(&name)
 }
 
-/// Where the history of a slot lies.
+/// The directory of a slot's transaction history.
 pub fn history_dir(slot: u32) -> VolumePath {
     let name = format!("slot-{slot}");
     cluster_dir().join(HISTORY_DIR).join(&name)
@@ -244,7 +245,7 @@ pub fn cluster_dir() -> VolumePath {
     VolumePath::root().join(CLUSTER_DIR)
 }
 
-/// Where claims lie.
+/// The directory of ownership claims.
 pub fn owners_dir() -> VolumePath {
     cluster_dir().join(OWNERS_DIR)
 }
@@ -259,45 +260,45 @@ pub(crate) fn security_path(name: &str) -> VolumePath {
     cluster_dir().join("security").join(&format!("{name}.json"))
 }
 
-/// Where registrations lie.
+/// The directory of broker registrations.
 pub fn brokers_dir() -> VolumePath {
     cluster_dir().join(BROKERS_DIR)
 }
 
-/// Where topic tombstones lie.
+/// The directory of topic tombstones.
 pub fn deleted_dir() -> VolumePath {
     cluster_dir().join(DELETED_DIR)
 }
 
-/// Where the offsets of groups lie.
+/// The directory of the groups' offset files.
 pub fn offsets_dir() -> VolumePath {
     cluster_dir().join(OFFSETS_DIR)
 }
 
-/// What stays as it is in the name of a group's file.
+/// Percent-encodes everything in a group's file name except `[a-zA-Z0-9._-]`.
 const OFFSETS_PLAIN: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'_').remove(b'-');
-/// Longest name of a group's file, bytes: its mark in the area, which escapes it again, and a
-/// quarantine copy still have room for what tells them apart.
+/// Longest name of a group's file, in bytes. Leaves space for the longer names derived from it: its
+/// mark in the area's directory, which escapes it again, and its quarantine copy.
 const OFFSETS_NAME_MAX: usize = 200;
 
-/// Names that the file of a group may have. It has the first one; a further one only where a crash
-/// fell into the removal of the file under the names before.
+/// Number of alternative names for a group's file. It normally has the first one. A later name is
+/// used only if a crash interrupted the file's removal under each earlier name.
 pub const OFFSETS_NAMES: u32 = 16;
 
 /// The number of the name that replaces the first one where that differs only in case from the
 /// file of another group.
 pub(crate) const OFFSETS_CASE_NAME: u32 = OFFSETS_NAMES;
 
-/// Where the file of a group lies under its name of this number.
+/// The path of a group's file under its alternative name `number`.
 pub fn offsets_path(group: &str, number: u32) -> VolumePath {
     offsets_dir().join(&offsets_name(group, number))
 }
 
-/// The name of the file of a group: percent-encoded; one that is too long, or not the first, keeps
-/// its beginning and ends in the hash that chooses its slot and one that tells it apart.
+/// The percent-encoded name of a group's file. A name that is too long, or not the first, is
+/// truncated and gets two hashes: one selects the group's slot, the other makes the name unique.
 fn offsets_name(group: &str, number: u32) -> String {
     let mut name: String = utf8_percent_encode(group, OFFSETS_PLAIN).collect();
-    // Tickets and probes of the owned-file primitive begin so, and are removed.
+    // The volume's temporary files (tickets and probes) start with `t-` and get deleted.
     if name.starts_with("t-") {
         name.replace_range(..1, "%74");
     }
@@ -305,7 +306,7 @@ fn offsets_name(group: &str, number: u32) -> String {
         let mut bytes = group.as_bytes().to_vec();
         let slot = fnv1a32(&bytes);
         if number > 0 {
-            // No group has this byte.
+            // 0xff never occurs in UTF-8, so the hash input cannot equal another group ID.
             bytes.push(0xff);
             bytes.extend(number.to_be_bytes());
         }
@@ -316,16 +317,16 @@ fn offsets_name(group: &str, number: u32) -> String {
     name + JSON
 }
 
-/// What the name of a group's file tells.
+/// The parsed name of a group's file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OffsetsName {
-    /// The group.
+    /// The group ID.
     Group(String),
-    /// The hash that chooses its slot; the group is in the file.
+    /// The hash that selects the group's slot. The group ID is inside the file.
     Hashed(u32),
 }
 
-/// Reads the name of a group's file; `None` for other names.
+/// Parses the name of a group's file; `None` for other names.
 pub fn offsets_group(name: &str) -> Option<OffsetsName> {
     let stem = name.strip_suffix(JSON)?;
     if let Some((_, hashes)) = stem.rsplit_once('~') {
@@ -336,21 +337,20 @@ pub fn offsets_group(name: &str) -> Option<OffsetsName> {
     (offsets_name(&group, 0) == name).then(|| OffsetsName::Group(group.into_owned()))
 }
 
-/// Where copies of damaged files go.
+/// The directory for copies of corrupt files.
 pub fn quarantine_dir() -> VolumePath {
     cluster_dir().join(QUARANTINE_DIR)
 }
 
-/// The name of the quarantine copy of `path` whose bytes have the given hash: equal damage has
-/// one copy, however often it is met.
+/// The name of the quarantine copy of `path`. It includes the content's hash, so detecting the same
+/// corruption again makes no second copy.
 pub fn quarantine_name(path: &VolumePath, content_hash: u64) -> String {
     let escaped = path.as_str().replace('%', "%25").replace('/', "%2F");
     let suffix = format!(".{content_hash:016x}");
     if escaped.len() + suffix.len() <= NAME_LEN_MAX {
         return escaped + &suffix;
     }
-    // Paths are ASCII wherever they come from names that were checked; others are cut at a
-    // character boundary.
+    // Paths built from validated names are ASCII, but others may not be.
     let mut cut = NAME_LEN_MAX - suffix.len();
     while !escaped.is_char_boundary(cut) {
         cut -= 1;
@@ -358,7 +358,7 @@ pub fn quarantine_name(path: &VolumePath, content_hash: u64) -> String {
     format!("{}{suffix}", &escaped[..cut])
 }
 
-/// The file that holds room for what a broker is to delete on a full volume.
+/// A broker's disk reserve file, which keeps enough space to delete data on a full volume.
 pub fn held_room(broker: BrokerId) -> VolumePath {
     cluster_dir().join(&format!("room-{}", broker.name()))
 }
@@ -380,20 +380,20 @@ pub fn shard_dir(shard: ShardId) -> VolumePath {
         .join(&format!("shard-{}", shard.0))
 }
 
-/// The source and target of the trial rename that proves, at start, that the cluster directory and
-/// the data directory are one file system. `~` is not legal in a topic's name.
+/// The source and target of the test rename that checks, at startup, that the cluster directory and
+/// the data directory are on one file system. `~` is not legal in a topic name.
 pub fn trial_rename(broker: BrokerId) -> (VolumePath, VolumePath) {
     let name = format!("~trial-{}", broker.name());
     (cluster_dir().join(&name), VolumePath::root().join(&name))
 }
 
-/// Whether a name below the root is taken by this layout, so that no topic directory has it.
+/// Whether this layout reserves a top-level name, so that no topic directory may use it.
 pub fn is_reserved(name: &str) -> bool {
     matches!(name, CLUSTER_DIR | STORE_DIR | INDEX_DIR)
 }
 
-/// Whether a name below the root is not data of a cluster: the local index, what file systems, file
-/// managers and version control put there, and leftovers of a trial rename.
+/// Whether a top-level name is not cluster data: the local index, files created by file systems,
+/// file managers or version control, and leftovers of a test rename.
 pub fn is_foreign(name: &str) -> bool {
     const NAMES: &str = "lost+found/.snapshot/.snapshots/.snap/.zfs/.DS_Store/.Trashes/.fseventsd/\
         .Spotlight-V100/.TemporaryItems/.gitkeep/.gitignore/.keep/Thumbs.db/desktop.ini/@eaDir/\
@@ -402,13 +402,13 @@ pub fn is_foreign(name: &str) -> bool {
     name == INDEX_DIR || is_listed || name.starts_with('~') || name.starts_with("._")
 }
 
-/// Whether a file is one that a look at a directory leaves when it is cut short by a crash: those
-/// of this crate, and those of the owned-file primitive, named like its tickets.
+/// Whether a name is that of a temporary file that a crash during a directory check can leave. This
+/// crate's start with `~`; the volume's start with `t-`, like its tickets.
 pub fn is_probe(name: &str) -> bool {
     name.starts_with('~') || name.starts_with("t-")
 }
 
-/// Reads the number of a partition directory: decimal, no padding.
+/// Parses the name of a partition directory: decimal, without padding.
 pub fn partition_of(name: &str) -> Option<u32> {
     let number: u32 = name.parse().ok()?;
     (number.to_string() == name).then_some(number)
@@ -419,7 +419,7 @@ fn broker_of(name: &str) -> Option<BrokerId> {
     (id.name() + JSON == name).then_some(id)
 }
 
-/// Reads the name of a topic tombstone.
+/// Parses the file name of a topic tombstone.
 fn deleted_of(name: &str) -> Option<Uuid> {
     let id = Uuid::try_parse(name.strip_suffix(JSON)?).ok()?;
     (id.to_string() + JSON == name).then_some(id)

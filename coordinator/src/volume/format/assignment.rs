@@ -1,25 +1,25 @@
-//! `assignment.json`: which broker owns what, under which epoch. The controller writes it, every
-//! broker reads it and takes the highest (`controllerEpoch`, `assignmentVersion`).
+//! `assignment.json`: the owner and epoch of every partition, slot and shard. The controller writes
+//! it. Every broker follows the highest (`controllerEpoch`, `assignmentVersion`) it reads.
 
 use serde::{Deserialize, Serialize};
 use store_adapter::ids::BrokerId;
 
 use super::{Extra, Format, FormatError, Listener, broker_name};
 
-/// The file.
+/// The content of `assignment.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct AssignmentFile {
-    /// Grows with every controller.
+    /// Increases with every new controller.
     pub controller_epoch: u64,
-    /// Grows with every write, also across controllers.
+    /// Increases with every write, also across controllers.
     pub assignment_version: u64,
     /// When it was written, RFC 3339.
     pub generated_at: String,
-    /// Who wrote it.
+    /// The controller that wrote it.
     #[serde(with = "broker_name")]
     pub controller: BrokerId,
-    /// Every broker of the cluster, dead ones too, by number.
+    /// Every broker of the cluster, including dead ones, ordered by ID.
     pub brokers: Vec<BrokerEntry>,
     /// Every partition, by topic and number.
     pub partitions: Vec<PartitionEntry>,
@@ -41,11 +41,11 @@ pub struct AssignmentFile {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Health {
-    /// Serves.
+    /// The broker is serving requests.
     Alive,
-    /// Is giving up what it owns.
+    /// The broker's areas are being moved to other brokers.
     Draining,
-    /// Owns nothing.
+    /// The broker is down and owns nothing.
     Dead,
 }
 
@@ -58,10 +58,10 @@ pub struct BrokerEntry {
     pub id: BrokerId,
     /// Its health.
     pub health: Health,
-    /// When the controller last saw its heartbeat, RFC 3339; for people.
+    /// When the controller last saw its heartbeat, RFC 3339; informational only.
     #[serde(default)]
     pub last_seen: serde_json::Value,
-    /// What clients are told.
+    /// Advertised listeners.
     #[serde(default)]
     pub listeners: Vec<Listener>,
     /// Unknown fields.
@@ -73,7 +73,7 @@ pub struct BrokerEntry {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// Leads.
+    /// The broker leads the partition.
     Leader,
 }
 
@@ -88,7 +88,7 @@ pub struct PartitionEntry {
     /// Its leader.
     #[serde(with = "broker_name")]
     pub broker: BrokerId,
-    /// Leader epoch: one more with every change of the broker.
+    /// Leader epoch, incremented whenever the leader changes.
     pub epoch: u32,
     /// Always `leader`.
     pub role: Role,
@@ -106,7 +106,7 @@ pub struct SlotEntry {
     /// Its owner.
     #[serde(with = "broker_name")]
     pub broker: BrokerId,
-    /// Epoch of the ownership: one more with every change of the broker.
+    /// Owner epoch, incremented whenever the owner changes.
     pub epoch: u32,
     /// Unknown fields.
     #[serde(flatten)]

@@ -1,5 +1,5 @@
-//! `brokers/kaas-<id>.json`: who a broker process is, and its heartbeat. Replaced at start and at a
-//! clean stop; in between only the counter is overwritten in place.
+//! `brokers/kaas-<id>.json`: a broker process's identity and heartbeat. The file is replaced at
+//! startup and on clean shutdown. In between, only the counter is overwritten in place.
 
 use serde::{Deserialize, Serialize};
 use store_adapter::ids::BrokerId;
@@ -11,20 +11,20 @@ use super::{Extra, Format, broker_name};
 pub struct Listener {
     /// The listener's name, as in `advertised.listeners`.
     pub name: String,
-    /// Host name or address that clients are told.
+    /// Advertised host name or address.
     pub host: String,
-    /// Port that clients are told.
+    /// Advertised port.
     pub port: u16,
 }
 
-/// The file.
+/// The registration of a broker process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Registration {
     /// The broker.
     #[serde(with = "broker_name")]
     pub id: BrokerId,
-    /// The process's instance number: its claim of the broker's area.
+    /// The process's instance number, from its claim on the broker's area.
     pub instance: u64,
     /// Heartbeat: grows about once a second while the process lives.
     pub counter: u64,
@@ -36,11 +36,11 @@ pub struct Registration {
     pub pid: u32,
     /// The process's start time, clock ticks since that boot.
     pub start_time: u64,
-    /// What clients are told.
+    /// Advertised listeners.
     pub listeners: Vec<Listener>,
     /// Version of the software.
     pub version: String,
-    /// Set by a clean stop; absent otherwise.
+    /// Set on clean shutdown; absent otherwise.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stopped: bool,
     /// Unknown fields.

@@ -1,5 +1,5 @@
-//! `cluster.json`: what cluster this volume is, the features that it has finalized, and the configs
-//! of its brokers that were set while they ran. Begun on an empty volume only.
+//! `cluster.json`: the cluster's identity, finalized features and dynamic broker configs. The file
+//! is created only on an empty volume.
 
 use std::collections::BTreeMap;
 
@@ -9,12 +9,12 @@ use super::{Extra, Format, FormatError};
 
 /// The layout version of a new volume. It becomes 2 when a second broker is admitted.
 pub const CLUSTER_VERSION: u32 = 1;
-/// Transaction-state files of a cluster.
+/// Number of transaction slots in a cluster.
 pub const TXN_SLOTS: u32 = 50;
-/// Sets of groups of a cluster.
+/// Number of group slots in a cluster.
 pub const GROUP_SLOTS: u32 = 50;
 
-/// The file.
+/// The content of `cluster.json`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ClusterFile {
@@ -22,18 +22,18 @@ pub struct ClusterFile {
     pub version: u32,
     /// The cluster's id: 22 characters, base64url of a random UUID, as in Kafka.
     pub cluster_id: String,
-    /// Transaction-state files: the divisor of every transactional id's hash.
+    /// Number of transaction slots. A transactional ID's slot is its hash modulo this.
     pub txn_slots: u32,
-    /// Group slots: the divisor of every group's hash.
+    /// Number of group slots. A group's slot is its hash modulo this.
     pub group_slots: u32,
     /// Levels of finalized features by their Kafka names (KIP-584).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub features: BTreeMap<String, i16>,
-    /// How often they were changed.
+    /// Number of times the features have changed.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub features_epoch: i64,
-    /// Configs of brokers that were set while they ran, by Kafka's names: of each broker by its
-    /// number, and under the empty name of every broker.
+    /// Dynamic broker configs under their Kafka names, by broker ID. The empty key holds the
+    /// cluster-wide defaults.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub broker_configs: BTreeMap<String, BTreeMap<String, String>>,
     /// Unknown fields.

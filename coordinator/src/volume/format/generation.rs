@@ -67,7 +67,7 @@ pub(super) fn to_value(generation: &Generation) -> Value {
     serde_json::to_value(entry).unwrap_or_default()
 }
 
-/// `None` for another shape. The offsets are served all the same, and the members rejoin.
+/// `None` if the value is malformed. The offsets are still served, and the members rejoin.
 pub(super) fn from_value(value: &Value) -> Option<Generation> {
     let entry = GenerationEntry::deserialize(value).ok()?;
     let members = entry.members.into_iter().map(|member| {

@@ -1,5 +1,5 @@
-//! `__consumer_offsets/<group>.json`: the offsets of one group, committed and staged, and how the
-//! file and [`OffsetTable`] become each other.
+//! `__consumer_offsets/<group>.json`: one group's committed offsets and the offsets staged by open
+//! transactions, and their conversion to and from [`OffsetTable`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,26 +18,26 @@ use crate::machine::group::offsets::{
 /// A map by `topic/partition`. A topic's name may hold no `/`; keys are split from the right.
 type ByKey<T> = BTreeMap<String, T>;
 
-/// The file. A deleted group leaves one that has `group` and `deleted` only.
+/// A group's file. A deleted group leaves a tombstone with only `group` and `deleted`.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct GroupOffsetsFile {
-    /// Committed offsets; absent only of a deleted group.
+    /// Committed offsets; absent only for a deleted group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub offsets: Option<ByKey<i64>>,
-    /// Metadata, where there is some.
+    /// The metadata of each offset that has any.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub metadata: ByKey<String>,
     /// Leader epoch of the record before the offset, where it is known.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub leader_epoch: ByKey<i32>,
-    /// When it was committed, ms since the Unix epoch.
+    /// Commit time of each offset, ms since the Unix epoch.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub commit_ts: ByKey<i64>,
-    /// When it expires, where the client said so, ms since the Unix epoch.
+    /// Expiry time of each offset for which the client specified one, ms since the Unix epoch.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub expire_ts: ByKey<i64>,
-    /// A stamp of other writers; kept.
+    /// A field that other implementations write; preserved on rewrite.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fence: Option<Value>,
     /// The group; absent on older volumes.
@@ -46,19 +46,19 @@ pub struct GroupOffsetsFile {
     /// The group was deleted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deleted: bool,
-    /// The next commit number; absent on older volumes.
+    /// The next commit sequence number; absent on older volumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seq: Option<u64>,
-    /// Number of the commit of each offset.
+    /// The commit sequence number of each offset.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub offset_seq: ByKey<u64>,
     /// Offsets of open transactions, by producer.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub staged: Vec<StagedEntry>,
-    /// The last decided transaction of each producer.
+    /// By producer ID, the number of the last transaction whose decision was applied.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub applied_txn: BTreeMap<String, u64>,
-    /// The epoch of its records; absent on older volumes.
+    /// By producer ID, the epoch of that transaction's records; absent on older volumes.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub applied_epoch: BTreeMap<String, i16>,
     /// The ids that topics had when offsets were committed to them.
@@ -67,7 +67,7 @@ pub struct GroupOffsetsFile {
     /// Protocol type of the group's last members; absent when it never had any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub protocol_type: Option<String>,
-    /// Since when the group has no members, ms since the Unix epoch.
+    /// When the group became empty, ms since the Unix epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub empty_since_ms: Option<i64>,
     /// The fields `generation` and `consumerGroup`, and unknown ones.
@@ -97,27 +97,27 @@ pub struct StagedEntry {
 pub struct StagedOffsetEntry {
     /// The offset.
     pub offset: i64,
-    /// Metadata, where there is some.
+    /// The offset's metadata, if any.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub metadata: String,
     /// Leader epoch of the record before the offset, where it is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader_epoch: Option<i32>,
-    /// Number of its commit within the group.
+    /// Its commit sequence number within the group.
     pub seq: u64,
 }
 
-/// What a file has that a table does not: written back as it was read.
+/// The fields of a file that [`OffsetTable`] does not hold. They are written back unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Kept {
-    /// The stamp of other writers.
+    /// The `fence` field, which other implementations write.
     pub fence: Option<Value>,
     /// Unknown fields.
     pub extra: Extra,
 }
 
 impl Format for GroupOffsetsFile {
-    // What a table may become, with room for what other writers add.
+    // The largest allowed table, plus a margin for fields that other implementations add.
     const LEN_MAX: u64 = 2 * BYTES_MAX as u64;
 
     fn check(&self) -> Result<(), FormatError> {
@@ -216,7 +216,7 @@ impl GroupOffsetsFile {
         })
     }
 
-    /// The file of a group's table.
+    /// Converts a group's table to its file.
     pub fn of(group: &str, table: &OffsetTable, kept: &Kept) -> Self {
         let mut file = Self {
             group: Some(group.to_owned()),
@@ -269,8 +269,8 @@ impl GroupOffsetsFile {
         file
     }
 
-    /// The table, and what is to be written back beside it. What an older file does not date is
-    /// dated `now_ms`, ms since the Unix epoch: it expires later, never earlier.
+    /// Returns the table and the fields to write back unchanged. An offset without a commit time
+    /// gets `now_ms` (ms since the Unix epoch), so it never expires early.
     pub fn into_table(self, now_ms: i64) -> (OffsetTable, Kept) {
         let ids = self.applied_txn.keys();
         let applied: Vec<(String, Applied)> = ids
@@ -328,7 +328,7 @@ impl GroupOffsetsFile {
     }
 }
 
-/// One string for each topic.
+/// Interns topic names, so that each is allocated once.
 #[derive(Debug, Default)]
 struct Names(BTreeSet<Arc<str>>);
 

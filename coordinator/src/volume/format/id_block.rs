@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Extra, Format, FormatError};
 
-/// The file. Never written means 0.
+/// The end of a broker's reserved producer IDs. A missing file means 0.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct IdBlockFile {

@@ -1,22 +1,22 @@
-//! `<topic>/<partition>/manifest.json`: what a partition's leader last knew. The log wins over it.
+//! `<topic>/<partition>/manifest.json`: a partition's last recorded leader epoch and offsets. If it
+//! disagrees with the log, the log is authoritative.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{Extra, Format, FormatError};
 
-/// The file.
+/// A partition's manifest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Manifest {
     /// Leader epoch; never lowered.
     pub epoch: u32,
-    /// Offset behind the last record that consumers may see.
+    /// Offset after the last record that consumers may see.
     pub high_watermark: i64,
     /// First offset.
     pub log_start_offset: i64,
-    /// The topic that it is about: a topic of the same name inherits nothing. Absent in older
-    /// volumes.
+    /// The topic's ID, so that a recreated topic ignores the old manifest. Absent on older volumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic_id: Option<Uuid>,
     /// Unknown fields.

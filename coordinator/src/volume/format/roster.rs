@@ -54,7 +54,7 @@ struct MemberEntry {
     rebalance_timeout_ms: u32,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     assignor: Option<String>,
-    /// A place in `subscriptions`.
+    /// An index into `subscriptions`.
     subscription: usize,
     epoch: i32,
     previous_epoch: i32,
@@ -101,7 +101,7 @@ pub(super) fn to_value(roster: &Roster) -> Value {
     serde_json::to_value(entry).unwrap_or_default()
 }
 
-/// `None` for another shape. The offsets are served all the same.
+/// `None` if the value is malformed. The offsets are still served.
 pub(super) fn from_value(value: &Value) -> Option<Roster> {
     let entry = RosterEntry::deserialize(value).ok()?;
     let subscriptions = entry.subscriptions.into_iter();

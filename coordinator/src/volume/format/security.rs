@@ -11,11 +11,11 @@ use super::{Format, FormatError};
 
 const VERSION: u32 = 1;
 
-/// Either file.
+/// The format shared by the ACL file and the credential file.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct SecurityFile<T: Ord> {
     version: u32,
-    /// New with every write, so that the start of the file shows whether it has changed.
+    /// Changes with every write, so a reader can detect a change from the file's first bytes.
     #[serde(default)]
     revision: Uuid,
     pub(crate) entries: BTreeSet<T>,
@@ -42,7 +42,7 @@ impl<T: Ord + Serialize + DeserializeOwned> Format for SecurityFile<T> {
     }
 }
 
-/// What a server keeps of a SCRAM password (RFC 5802).
+/// The server-side SCRAM credential derived from a password (RFC 5802).
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[non_exhaustive]
@@ -61,7 +61,7 @@ pub struct Credential {
 }
 
 impl Credential {
-    /// One without keys. It sorts just before the real one of this user and mechanism.
+    /// A credential without keys. It sorts just before the real one of this user and mechanism.
     pub fn blank(user: &str, mechanism: &str) -> Self {
         Self {
             user: user.to_owned(),

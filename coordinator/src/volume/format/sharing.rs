@@ -1,4 +1,4 @@
-//! What only brokers that can share a volume write: the `member` field of a registration, the
+//! Formats that only brokers with cluster support write: the `member` field of a registration, the
 //! `catalog` field of the assignment, and `secret.json`.
 
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ pub(crate) struct MemberInfo {
     pub(crate) exclusive: Option<String>,
     #[serde(default)]
     pub(crate) retention: String,
-    /// The fewest shards that the cluster should have.
+    /// The minimum number of shards that the cluster should have.
     pub(crate) shards: u32,
     pub(crate) heartbeat_ms: u64,
     pub(crate) session_ms: u64,
@@ -38,8 +38,8 @@ pub(crate) struct MemberInfo {
     pub(crate) draining: bool,
 }
 
-/// Everything that a follower needs besides owners. It is a copy of the controller's other files,
-/// so that one read gives a consistent view.
+/// The cluster metadata that other brokers need in addition to the assignment. It is a copy of the
+/// controller's other files, so that one read gives a consistent view.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Catalog {
@@ -108,7 +108,7 @@ impl AssignmentFile {
 }
 
 impl BrokerEntry {
-    /// The process of this broker that was admitted; `None` unless the volume is shared.
+    /// The instance number of the admitted process; `None` unless the volume is shared.
     pub(crate) fn instance(&self) -> Option<u64> {
         get(&self.extra, INSTANCE)
     }

@@ -1,35 +1,35 @@
-//! The bytes of a slot's file, from which the next ones are made: there may be very many ids, of
-//! which a write changes few.
+//! Incremental serialization of a transaction slot's file. A slot may hold very many IDs and a
+//! write changes few, so unchanged entries are copied from the previous bytes.
 
 use bytes::Bytes;
 use store_adapter::volume::sum::{SUM_LEN, add_sum};
 
-/// A slot's file, with its checksum. Before the first there are no bytes.
+/// The bytes of a slot's file, including the checksum. Empty before the first edit.
 ///
-/// It is a list of fields, one an id in the order of ids, that begin with a comma each:
-/// `,"id":{…}`. In the file the comma of the first one is the brace.
+/// The file has one field per transactional ID, ordered by ID. Each field starts with a comma:
+/// `,"id":{…}`. In the first field, the opening brace replaces that comma.
 #[derive(Debug, Clone, Default)]
 pub struct SlotText {
     bytes: Bytes,
-    /// Bytes of its fields.
+    /// Total length of the fields, in bytes.
     fields: usize,
 }
 
-/// The file that follows another, made field by field in the order of ids.
+/// Builds the next version of the file, field by field in ID order.
 #[derive(Debug)]
 pub struct SlotEdit<'a> {
-    /// The fields of the one before that have not been kept or skipped.
+    /// The previous version's fields that have not been kept or skipped yet.
     before: &'a [u8],
     text: Vec<u8>,
 }
 
 impl SlotText {
-    /// The file.
+    /// The file's content.
     pub fn bytes(&self) -> &Bytes {
         &self.bytes
     }
 
-    /// Begins the file that follows. `added`: bytes of the fields that are added to it.
+    /// Starts the next version. `added` is the total length of the fields that will be added.
     pub fn edit(&self, added: usize) -> SlotEdit<'_> {
         let before = &self.bytes[..self.fields];
         // Both braces, and the checksum.
@@ -42,14 +42,14 @@ impl SlotText {
 }
 
 impl SlotEdit<'_> {
-    /// Keeps the next fields of the file before, which are `len` bytes.
+    /// Copies the next `len` bytes of fields from the previous version.
     pub fn keep(&mut self, len: usize) {
         let (kept, left) = self.before.split_at(len);
         self.before = left;
         self.add(kept);
     }
 
-    /// Leaves out the next fields of the file before, which are `len` bytes.
+    /// Omits the next `len` bytes of the previous version's fields.
     pub fn skip(&mut self, len: usize) {
         self.before = &self.before[len..];
     }
@@ -63,7 +63,7 @@ impl SlotEdit<'_> {
         }
     }
 
-    /// Keeps what is left of the file before, and ends this one.
+    /// Copies the remaining fields of the previous version, and completes the file.
     pub fn finish(mut self) -> SlotText {
         self.keep(self.before.len());
         let mut text = self.text;
@@ -75,7 +75,7 @@ impl SlotEdit<'_> {
         text.push(b'}');
         add_sum(&mut text);
         SlotText {
-            // Without the room of what was left out.
+            // Release the capacity that skipped fields left unused.
             bytes: text.into_boxed_slice().into(),
             fields,
         }
@@ -120,7 +120,7 @@ mod tests {
         edit.add(&d);
         let two = edit.finish();
         assert_eq!(*two.bytes(), file(&[("b", 1), ("d\u{1}\"", 22)]));
-        // One before the first, in the middle and behind the last.
+        // Insert before the first field, in the middle and after the last.
         let mut edit = two.edit(0);
         edit.add(&field("a", 3));
         edit.keep(b.len());
@@ -129,7 +129,7 @@ mod tests {
         edit.add(&field("e", 5));
         let all = [("a", 3), ("b", 1), ("c", 4), ("d\u{1}\"", 22), ("e", 5)];
         assert_eq!(*edit.finish().bytes(), file(&all));
-        // The first one goes, is exchanged, and all go.
+        // Remove the first field, replace the first field, then remove all.
         let mut edit = two.edit(0);
         edit.skip(b.len());
         assert_eq!(*edit.finish().bytes(), file(&[("d\u{1}\"", 22)]));

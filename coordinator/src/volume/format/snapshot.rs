@@ -1,10 +1,9 @@
-//! `producer-state.snapshot` and `txn-index.snapshot` of a partition, and how they and the machine
-//! of producer state become each other.
+//! A partition's `producer-state.snapshot` and `txn-index.snapshot`, and their conversion to and
+//! from producer state.
 //!
-//! A snapshot describes durable state only and says up to where; it is used only if its last batch
-//! is in the log with that CRC. A file of 0 bytes means that there is no snapshot. The index is
-//! written before the producer state, so that a crash between the two leaves an index that covers
-//! at least as much.
+//! A snapshot holds durable state up to a recorded offset. It is used only if its last batch is in
+//! the log with the same CRC (`INV-P4`). An empty file means that there is no snapshot. The index
+//! is written before the producer state, so after a crash the index covers at least as much.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -31,7 +30,7 @@ pub struct LastBatch {
     pub crc: u32,
 }
 
-/// The dedupe windows of a partition.
+/// The producer state of a partition, including the deduplication windows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProducerSnapshot {
     /// Always 1.
@@ -39,7 +38,7 @@ pub struct ProducerSnapshot {
     /// Producers, by id.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub entries: Vec<ProducerEntry>,
-    /// Offset behind the last batch that is covered. Absent in older volumes: not used.
+    /// Offset after the last covered batch. If absent (older volumes), the snapshot is ignored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_end_offset: Option<i64>,
     /// Leader epoch of the writer.
@@ -48,7 +47,7 @@ pub struct ProducerSnapshot {
     /// The last batch that is covered; absent for an empty log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_batch: Option<LastBatch>,
-    /// The topic that it is about; absent in older volumes.
+    /// The topic's ID; absent on older volumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic_id: Option<Uuid>,
 }
@@ -75,12 +74,12 @@ pub struct ProducerEntry {
     /// Coordinator epoch of its last marker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub coordinator_epoch: Option<i32>,
-    /// Its last numbered marker.
+    /// Its last marker that had a transaction number.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_marker: Option<MarkerEntry>,
 }
 
-/// One remembered batch.
+/// One batch of a deduplication window.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecentBatch {
     /// First sequence.
@@ -89,7 +88,7 @@ pub struct RecentBatch {
     pub last_seq: i32,
     /// First offset.
     pub base_offset: i64,
-    /// Last offset. Absent in older volumes: follows from the sequences.
+    /// Last offset. If absent (older volumes), it is computed from the sequences.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_offset: Option<i64>,
     /// Largest record timestamp, ms.
@@ -122,7 +121,7 @@ pub struct TxnIndexSnapshot {
     /// Aborted transactions, by last offset.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub aborted: Vec<AbortedEntry>,
-    /// Offset behind the last batch that is covered. Absent in older volumes: not used.
+    /// Offset after the last covered batch. If absent (older volumes), the snapshot is ignored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub log_end_offset: Option<i64>,
     /// Leader epoch of the writer.
@@ -131,7 +130,7 @@ pub struct TxnIndexSnapshot {
     /// The last batch that is covered; absent for an empty log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_batch: Option<LastBatch>,
-    /// The topic that it is about; absent in older volumes.
+    /// The topic's ID; absent on older volumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic_id: Option<Uuid>,
 }
@@ -154,7 +153,7 @@ pub struct AbortedEntry {
     pub first_offset: i64,
     /// Offset of its marker.
     pub last_offset: i64,
-    /// Last stable offset behind its marker; absent in older volumes.
+    /// Last stable offset just after its marker; absent on older volumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_stable_offset: Option<i64>,
 }
@@ -278,10 +277,10 @@ fn open_offsets(entries: &[ProducerEntry]) -> impl Iterator<Item = (i64, i64)> +
         .filter_map(|entry| Some((entry.current_txn_first_offset?, entry.producer_id)))
 }
 
-/// Who writes a snapshot, and of what.
+/// The leader epoch and topic ID to record in a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Writer {
-    /// The epoch under which the partition is led.
+    /// The partition's current leader epoch.
     pub leader_epoch: LeaderEpoch,
     /// The partition's topic.
     pub topic_id: Uuid,
@@ -365,20 +364,21 @@ fn write_entry((id, entry): (&ProducerId, &machine::ProducerEntry)) -> ProducerE
     }
 }
 
-/// What two snapshots amount to.
+/// The state restored from a partition's two snapshots.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Restored {
-    /// State up to `image.log_end_offset`; replay goes on there.
+    /// State up to `image.log_end_offset`, where replay resumes.
     pub image: Image,
-    /// Every batch here must be in the log, at its offset and with its CRC, before the image is
-    /// used. One that lies below the log's start can't be looked up; the trim that removed it wrote
-    /// a snapshot first.
+    /// Batches that must be in the log, with this offset and CRC, before the image is used
+    /// (`INV-P4`). A batch below the log start offset cannot be checked, but a snapshot was written
+    /// before it was deleted.
     pub proofs: Vec<BatchProof>,
 }
 
-/// Puts the two snapshots of a partition together. `None` when they cannot be used, so that the
-/// whole log is replayed: they do not say what they cover (older volumes), are about another
-/// topic, or the index covers less than the producer state. Contradictions are damage.
+/// Combines a partition's two snapshots. Inconsistent content is an error, treated as corruption.
+///
+/// Returns `None` if the whole log must be replayed: a snapshot has no end offset (older volumes)
+/// or belongs to another topic, or the index covers less than the producer state.
 pub fn restore(
     producers: &ProducerSnapshot,
     index: &TxnIndexSnapshot,

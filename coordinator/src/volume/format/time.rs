@@ -1,4 +1,4 @@
-//! Instants as text.
+//! Timestamp formatting.
 
 use jiff::SignedDuration;
 use jiff::civil::{DateTime, datetime};
@@ -8,7 +8,7 @@ const EPOCH: DateTime = datetime(1970, 1, 1, 0, 0, 0, 0);
 const MAX_MS: i64 = 253_402_300_799_999;
 
 /// Milliseconds since the Unix epoch as RFC 3339 in UTC, such as `2026-09-21T14:13:20.000Z`.
-/// Instants outside the years 1970 to 9999 are moved to the nearest end.
+/// Times outside the years 1970 to 9999 are clamped.
 pub fn rfc3339(ms: i64) -> String {
     // `jiff::Timestamp` ends about a day before `MAX_MS`; `DateTime` covers the whole range.
     let time = EPOCH.saturating_add(SignedDuration::from_millis(ms.clamp(0, MAX_MS)));

@@ -1,18 +1,18 @@
-//! `topics_deleted/<topicId>.json`: the only proof that a topic is gone. Its replace commits the
-//! deletion; kept for seven days.
+//! `topics_deleted/<topicId>.json`: the only proof that a topic was deleted. Writing it commits the
+//! deletion. It is kept for seven days.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::{Extra, Format};
 
-/// The file.
+/// The record of a deleted topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TopicTombstone {
-    /// The id that is gone.
+    /// The deleted topic's ID.
     pub topic_id: Uuid,
-    /// The name that it had.
+    /// The deleted topic's name.
     pub name: String,
     /// When it was deleted, ms since the Unix epoch.
     pub deleted_ms: i64,

@@ -8,8 +8,8 @@ use uuid::Uuid;
 
 use super::{Extra, Format, FormatError};
 
-/// A topic's identity. Its replace commits the creation; a deletion replaces it by the identity
-/// and `deleted`.
+/// A topic's identity. Writing this file commits the topic's creation. Deletion replaces it with
+/// one that has only the ID and `deleted`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TopicIdFile {
@@ -18,13 +18,13 @@ pub struct TopicIdFile {
     /// Its name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Number of partitions; absent in older volumes, where the directories tell.
+    /// Number of partitions. If absent (older volumes), the partition directories determine it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partitions: Option<u32>,
     /// Shard of each partition; absent in older volumes: shard 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shards: Option<Vec<u32>>,
-    /// The topic is gone.
+    /// Whether the topic was deleted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deleted: bool,
     /// Unknown fields.
@@ -33,7 +33,7 @@ pub struct TopicIdFile {
 }
 
 impl TopicIdFile {
-    /// The body that a deletion leaves.
+    /// The content for a deleted topic.
     pub fn tombstone(topic_id: Uuid) -> Self {
         Self {
             topic_id,
@@ -63,7 +63,7 @@ impl Format for TopicIdFile {
     }
 }
 
-/// Config keys that the file writes in its own way: (Kafka's name, the file's, a number).
+/// Configs that have a different key in the file: (Kafka's name, file key, stored as a number).
 const OWN_KEYS: [(&str, &str, bool); 6] = [
     ("retention.ms", "retentionMs", true),
     ("retention.bytes", "retentionBytes", true),
@@ -73,7 +73,7 @@ const OWN_KEYS: [(&str, &str, bool); 6] = [
     ("delete.retention.ms", "deleteRetentionMs", true),
 ];
 
-/// A topic's configs: an object of the file's own keys and, for all others, Kafka's.
+/// A topic's configs. Those in `OWN_KEYS` use the file's key, and all others use Kafka's name.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct TopicConfigFile(pub Extra);
@@ -96,7 +96,7 @@ impl TopicConfigFile {
         Self(configs.iter().map(entry).collect())
     }
 
-    /// The configs under their Kafka names. Values that are not scalars are left out.
+    /// The configs under their Kafka names. Values that are not scalars are omitted.
     pub fn configs(&self) -> BTreeMap<String, String> {
         let entry = |(key, value): (&String, &Value)| {
             let own = OWN_KEYS.iter().find(|(_, file, _)| file == key);

@@ -1,5 +1,5 @@
-//! `txn_history/slot-<n>/<epoch>-<seq>.jsonl`: what became of transactions and why, a line a
-//! transition. The end of a file may be torn by a crash, which loses that line and no other.
+//! `txn_history/slot-<n>/<epoch>-<seq>.jsonl`: transaction state transitions and their causes, one
+//! per line. A crash may tear a file's last line, which loses only that line.
 
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +14,7 @@ pub const HISTORY_LINE_MAX: usize = 16 << 20;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct HistoryLine {
-    /// When, ms since the Unix epoch.
+    /// Time of the transition, ms since the Unix epoch.
     pub ts: i64,
     /// The transactional id.
     pub transactional_id: String,
@@ -30,15 +30,15 @@ pub struct HistoryLine {
     /// The state afterwards.
     #[serde(with = "state_name")]
     pub to: TxnState,
-    /// Why.
+    /// The cause of the transition.
     pub cause: String,
-    /// Who asked.
+    /// The client that requested it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client: Option<ClientEntry>,
     /// Partitions of the transaction.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub partitions: Vec<TopicPartitionsEntry>,
-    /// Groups of it.
+    /// Groups of the transaction.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<String>,
     /// Unknown fields.
@@ -65,7 +65,7 @@ impl HistoryLine {
         }
     }
 
-    /// Its bytes, with the line's end.
+    /// Serializes the line, including its newline.
     ///
     /// # Errors
     /// When it can't be written as JSON.
@@ -75,7 +75,7 @@ impl HistoryLine {
         Ok(line)
     }
 
-    /// The lines of a file, and how many could not be read: gaps.
+    /// Parses a file. Returns its valid lines and the number of unreadable ones.
     pub fn read(bytes: &[u8]) -> (Vec<Self>, usize) {
         let mut lines = Vec::new();
         let mut gaps = 0;

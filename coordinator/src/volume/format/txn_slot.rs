@@ -1,5 +1,5 @@
-//! `txn_state/slot-<n>.json`: the transactional ids of one slot, and how an entry of the file and
-//! [`TxnEntry`] become each other.
+//! `txn_state/slot-<n>.json`: the state of one slot's transactional IDs, and its conversion to and
+//! from [`TxnEntry`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,14 +15,14 @@ use crate::machine::txn::{
     TxnState,
 };
 
-/// What most fields of the file are shorter than, bytes.
+/// Initial buffer size for one serialized entry, in bytes. Most entries are shorter.
 const FIELD_BYTES: usize = 512;
 
-/// The file.
+/// The file of one transaction slot.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct TxnSlotFile {
-    /// What is known of each transactional id.
+    /// The state of each transactional ID.
     pub ids: BTreeMap<String, TxnEntryFile>,
 }
 
@@ -35,7 +35,7 @@ pub struct TopicPartitionsEntry {
     pub partitions: Vec<i32>,
 }
 
-/// Who asked.
+/// The client that sent a request.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct ClientEntry {
     /// `client.id`.
@@ -49,7 +49,7 @@ pub struct ClientEntry {
     pub software: String,
 }
 
-/// What one broker has not confirmed.
+/// The markers and offset decisions that one broker has not acknowledged.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct OwedBrokerEntry {
@@ -66,23 +66,23 @@ pub struct OwedBrokerEntry {
     pub topic_ids: BTreeMap<String, Uuid>,
 }
 
-/// What is owed of one decided transaction.
+/// The pending markers and offset decisions of one decided transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct OwedFile {
-    /// Its number.
+    /// The transaction number.
     pub txn_seq: u64,
     /// The epoch of its markers.
     pub marker_epoch: i16,
-    /// The decision.
+    /// `true` for COMMIT, `false` for ABORT.
     pub commit: bool,
-    /// Its producer id, where it is not the entry's any more.
+    /// Its producer ID, if that differs from the transactional ID's current one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub producer_id: Option<i64>,
-    /// The epoch of its records, where it is not that of the markers.
+    /// The epoch of its records, if that differs from the marker epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub record_epoch: Option<i16>,
-    /// By broker.
+    /// The pending work of each broker.
     pub entries: Vec<OwedBrokerEntry>,
 }
 
@@ -97,10 +97,10 @@ pub struct TxnEntryFile {
     /// Partitions of the open or decided transaction.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub partitions: Vec<TopicPartitionsEntry>,
-    /// When it began, ms since the Unix epoch.
+    /// When that transaction began, ms since the Unix epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ongoing_since_ms: Option<i64>,
-    /// Its timeout, ms.
+    /// The transaction timeout, ms.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub transaction_timeout_ms: Option<i32>,
     /// The state.
@@ -112,31 +112,31 @@ pub struct TxnEntryFile {
     /// Number of the last transaction.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub txn_seq: u64,
-    /// The last change, ms since the Unix epoch.
+    /// Time of the last change, ms since the Unix epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_update_ms: Option<i64>,
-    /// Who asked for it.
+    /// The client that requested the last change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub client: Option<ClientEntry>,
     /// The slot's epoch at the last decision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub coordinator_epoch: Option<i32>,
-    /// Transaction protocol of the last request.
+    /// Transaction protocol version of the last request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub txn_version: Option<i8>,
-    /// The epoch before.
+    /// The previous producer epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_epoch: Option<i16>,
     /// The producer id before the last rotation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub prev_pid: Option<i64>,
-    /// The producer id that Complete* takes over.
+    /// The producer ID that takes effect in `CompleteCommit` or `CompleteAbort`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_pid: Option<i64>,
-    /// What other brokers have not confirmed.
+    /// Markers and offset decisions that other brokers have not acknowledged.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub owed: Vec<OwedFile>,
-    /// In Prepare* the epoch of the records, where it is not that of the markers.
+    /// In a prepare state, the epoch of the records if it differs from the marker epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub record_epoch: Option<i16>,
     /// The ids that topics had when their partitions were added.
@@ -157,7 +157,7 @@ fn is_zero(value: &u64) -> bool {
     *value == 0
 }
 
-/// A state by Kafka's name.
+/// Serializes a transaction state under its Kafka name.
 pub(super) mod state_name {
     use serde::de::Error;
     use serde::{Deserialize, Deserializer, Serializer};
@@ -195,10 +195,10 @@ impl Format for TxnSlotFile {
 }
 
 impl TxnEntryFile {
-    /// The entry as a field of the file of its slot: see [`SlotText`](super::SlotText).
+    /// Serializes the entry as one field of the slot's file; see [`SlotText`](super::SlotText).
     ///
     /// # Errors
-    /// What a reader would take for damage.
+    /// If the entry is inconsistent, so that a reader would treat the file as corrupt.
     pub fn field(&self, id: &str) -> Result<Vec<u8>, FormatError> {
         if let Some(why) = self.contradiction() {
             return Err(FormatError(why));
@@ -263,7 +263,7 @@ impl TxnEntryFile {
         None
     }
 
-    /// The entry of a transactional id.
+    /// Converts a transactional ID's state to its file entry.
     pub fn of(entry: &TxnEntry, extra: &Extra) -> Self {
         Self {
             pid: entry.pid.0,
@@ -292,8 +292,8 @@ impl TxnEntryFile {
         }
     }
 
-    /// The state of a transactional id, and what is to be written back beside it. What an older
-    /// file does not date is dated `now_ms`, ms since the Unix epoch: it expires later.
+    /// Returns the transactional ID's state and the unknown fields to write back. An entry without
+    /// an update time gets `now_ms` (ms since the Unix epoch), so it never expires early.
     pub fn into_entry(self, now_ms: i64) -> (TxnEntry, Extra) {
         let timeout = self.transaction_timeout_ms.filter(|timeout| *timeout > 0);
         let pid = ProducerId(self.pid);
@@ -383,7 +383,7 @@ impl OwedFile {
     }
 }
 
-/// Partitions as files list them.
+/// Converts partitions to their file representation.
 pub(super) fn list(partitions: &TopicPartitions) -> Vec<TopicPartitionsEntry> {
     let topics = partitions.iter();
     topics
@@ -394,7 +394,7 @@ pub(super) fn list(partitions: &TopicPartitions) -> Vec<TopicPartitionsEntry> {
         .collect()
 }
 
-/// Partitions as a machine has them. A topic or partition that is listed twice counts once.
+/// Converts partitions to the state machine's representation, merging duplicates.
 pub(super) fn sets(list: Vec<TopicPartitionsEntry>) -> TopicPartitions {
     let mut sets = TopicPartitions::new();
     for entry in list {
