@@ -1,7 +1,7 @@
-//! What a broker would find damaged on a volume: it is started over the volume, which is only read,
-//! and then every file that it reads by and by is read at once.
+//! Offline corruption check. It starts a broker on an overlay that leaves the volume unchanged,
+//! then reads every file that a broker would otherwise load on demand.
 //!
-//! So there is one judgement of every file, the broker's own.
+//! Each file is therefore validated by the broker's own code.
 
 use std::io;
 use std::sync::Arc;
@@ -21,13 +21,13 @@ use crate::service::producer_ids::{BlockFile, BlockFileError};
 use crate::service::txns::{SlotFileError, SlotFiles};
 use crate::volume::layout::{self, Place};
 
-/// Largest file beside the journals of a shard that is read, bytes.
+/// Maximum size of a shard's non-journal file, in bytes.
 const SHARD_FILE_MAX: u64 = 64 << 20;
 
-/// Why an audit came to no end.
+/// Why an audit is incomplete.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum AuditError {
-    /// No broker would start.
+    /// A broker would fail to start on this volume.
     #[error("the broker would fail to start: {0}")]
     Start(#[from] StartError),
     /// A file or a directory could not be read.
@@ -35,16 +35,16 @@ pub enum AuditError {
     Unread(String),
 }
 
-/// What came of an audit.
+/// The result of an audit.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Audit {
-    /// The files that are damaged.
+    /// The corrupt files.
     pub damage: Vec<Damage>,
-    /// Whatever kept it from looking at all there is.
+    /// Errors that prevented some files from being checked.
     pub errors: Vec<AuditError>,
 }
 
-/// Nothing is remembered, and nothing is kept.
+/// A local identity that stores no cluster ID, and so accepts any volume.
 #[derive(Debug)]
 struct AnyCluster;
 
@@ -58,11 +58,11 @@ impl LocalIdentity for AnyCluster {
     }
 }
 
-/// Reads every file of `volume` that a broker would, as it would; changes nothing. `host` says
-/// which other processes run: a volume that one of them has is not looked at.
+/// Reads and validates every file of `volume` that a broker would read, and changes nothing. Uses
+/// `host` to detect running brokers, and does not check a volume that is in use.
 ///
-/// Memory: what a broker would write at a start, mostly the transactional ids. Awaited in an io
-/// task only.
+/// Everything that a broker writes at startup, mostly transaction state, is held in memory. Await
+/// this only in an I/O task.
 pub async fn audit(env: &Env, volume: &Arc<dyn Volume>, host: Arc<dyn Host>) -> Audit {
     let mut errors = Vec::new();
     let over: Arc<dyn Volume> = Arc::new(Overlay::new(Arc::clone(volume)));
@@ -96,7 +96,7 @@ pub async fn audit(env: &Env, volume: &Arc<dyn Volume>, host: Arc<dyn Host>) -> 
     }
 }
 
-/// Starts a lone broker without listeners. An empty volume gets `cluster_id`.
+/// Starts a single broker without listeners. An empty volume gets `cluster_id`.
 pub(super) async fn start(
     env: &Env,
     (volume, host): (&Arc<dyn Volume>, Arc<dyn Host>),
@@ -115,7 +115,7 @@ pub(super) async fn start(
     ClusterNode::start_with_id(env.clone(), Arc::clone(volume), host, identity, config, id).await
 }
 
-/// Whose volume it is; of several brokers, the first one's.
+/// The lowest broker ID registered on the volume, or 0 if there is none.
 pub(super) async fn lowest_broker(volume: &Arc<dyn Volume>) -> Result<BrokerId, VolumeError> {
     let dir = layout::brokers_dir();
     let names = match volume.list(&dir).await {
@@ -130,7 +130,7 @@ pub(super) async fn lowest_broker(volume: &Arc<dyn Volume>) -> Result<BrokerId, 
     Ok(ids.min().unwrap_or(BrokerId(0)))
 }
 
-/// Reads, one kind of file after the other, what the node reports where it is damaged.
+/// Reads each kind of file in turn, so that the node reports the corrupt ones.
 struct Reader<'a> {
     owned: OwnedFiles,
     node: &'a ClusterNode,
@@ -150,7 +150,7 @@ impl Reader<'_> {
         self.errors.push(AuditError::Unread(error.to_string()));
     }
 
-    /// The files of the shards themselves that must be there because they were.
+    /// Checks the files in each shard's directory that are recorded as written.
     async fn shards(&mut self) {
         for (shard, epoch) in self.node.shards() {
             let owner = PresentOwner {
@@ -203,7 +203,7 @@ impl Reader<'_> {
     async fn txn_slots(&mut self) {
         let files = self.node.txn_files();
         for (slot, epoch) in self.node.txn_slots() {
-            // What is damaged was reported.
+            // `claim` has already reported any corruption.
             match files.claim(slot, epoch).await {
                 Ok(_) | Err(SlotFileError::Damaged(_)) => {}
                 Err(error) => self.unread(&error),
@@ -246,7 +246,7 @@ impl Reader<'_> {
         }
     }
 
-    /// What every broker reads, and what each has for itself.
+    /// Checks the marker queues, security files, producer fences and producer ID blocks.
     async fn shared(&mut self) {
         if let Err(error) = self.node.queue_files().all().await {
             self.unread(&error);

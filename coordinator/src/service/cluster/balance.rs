@@ -8,9 +8,9 @@ use store_adapter::ids::{BrokerId, ShardId};
 /// A broker's partitions, and its number of areas.
 type Load = (usize, usize);
 
-/// Gives every area without an eligible owner to the least loaded broker, and then makes at most
-/// `moves` moves that even out the load. `weights` are partitions; slots weigh nothing. Without an
-/// eligible broker nothing changes.
+/// Assigns every area without an eligible owner to the least loaded broker, then makes at most
+/// `moves` moves to even out the load. `weights` holds each area's partition count, which is 0 for
+/// slots. Changes nothing if no broker is eligible.
 pub(super) fn place(
     owners: &mut [Option<BrokerId>],
     weights: &[usize],
@@ -71,8 +71,8 @@ fn best_move(
     gains.max().map(|(_, area)| area)
 }
 
-/// Extends a topic's `shards` to `total` partitions. They rotate over the brokers, and each goes to
-/// its broker's emptiest shard. `weights` are the partitions that each shard has.
+/// Extends a topic's `shards` to `total` partitions. New partitions rotate over the brokers, and
+/// each goes to its broker's emptiest shard. `weights` holds each shard's partition count.
 pub(super) fn spread(
     owners: &[BrokerId],
     weights: &[usize],

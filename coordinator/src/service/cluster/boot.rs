@@ -1,9 +1,9 @@
-//! How a broker process comes to life on a volume.
+//! Broker startup.
 //!
-//! In order: check that the volume belongs to this index directory and supports renames; survey the
-//! running brokers; claim the broker's area, which gives this process its instance number;
-//! register; then become the controller, or wait until the controller admits this process. A crash
-//! between any two steps leaves a state that the next start continues from.
+//! The steps, in order: check that the volume matches this index directory and supports renames;
+//! find the running brokers; claim the broker's area, which gives this process its instance number;
+//! register; then become the controller, or wait until the controller admits this process. After a
+//! crash between any two steps, the next startup can continue.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -33,7 +33,7 @@ use crate::volume::format::{
 };
 use crate::volume::layout::{self, Place};
 
-/// What a start needs from outside.
+/// The dependencies and settings that startup needs.
 #[derive(Debug)]
 pub(super) struct Ports {
     pub(super) env: Env,
@@ -47,7 +47,7 @@ pub(super) struct Ports {
 }
 
 impl Ports {
-    /// The settings of a broker that can share the volume.
+    /// The membership settings; `None` if this broker cannot share the volume.
     pub(super) fn sharing(&self) -> Option<&Membership> {
         let can_share = |own: &&Membership| own.exclusive.is_none() && !self.config.assigned;
         self.membership.as_ref().filter(can_share)
@@ -80,7 +80,7 @@ pub(super) async fn boot(ports: Ports, damage: Arc<DamageLog>) -> Result<Booted,
         broker: id,
     };
     let owned = OwnedFiles::new(ports.volume.clone(), env.random.clone());
-    // Before anything is written: a volume that is not ours stays as it is.
+    // Check before any write, so that another cluster's volume is left untouched.
     let cluster_id = check_volume(&ports, &files).await?;
     make_dirs(&files, id).await?;
     trial_rename(&files, id).await?;
@@ -125,7 +125,7 @@ pub(super) async fn boot(ports: Ports, damage: Arc<DamageLog>) -> Result<Booted,
         orders.clone(),
     );
     if let Err(error) = enter(&shared, &mut node, &claim, is_alone).await {
-        // So that the next attempt does not take this process for a running broker.
+        // Mark the registration stopped, so the next startup does not see a running broker.
         let (reply, _stopped) = tokio::sync::oneshot::channel();
         orders.send(Order::Stop(reply)).unwrap_or_default();
         watching.await;
@@ -185,7 +185,8 @@ fn remembered(ports: &Ports) -> Result<Option<String>, StartError> {
         .map_err(|error| identity_error(&error))
 }
 
-/// Ties the index directory to the cluster. Brokers that share one may do so at the same time.
+/// Records the cluster ID in the index directory. Brokers that share the directory may do so
+/// concurrently.
 fn remember(ports: &Ports, cluster_id: &str) -> Result<(), StartError> {
     if remembered(ports)?.is_none()
         && let Err(error) = ports.identity.write(cluster_id)
@@ -196,7 +197,7 @@ fn remember(ports: &Ports, cluster_id: &str) -> Result<(), StartError> {
     same_cluster(cluster_id, remembered(ports)?.as_deref())
 }
 
-/// `cluster.json` as it can be seen without owning anything.
+/// Reads `cluster.json` without a claim.
 async fn peek_cluster(files: &Files) -> Result<Option<ClusterFile>, StartError> {
     let path = Place::Cluster.path();
     let bytes = match files.volume.read(&path, ClusterFile::LEN_MAX).await {
@@ -234,14 +235,14 @@ fn same_cluster(found: &str, remembered: Option<&str>) -> Result<(), StartError>
 /// How a directory is listed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Listing {
-    /// Without writing anything; may be out of date.
+    /// Writes nothing, but may be stale.
     AsIs,
-    /// After an own create.
+    /// Creates a probe file first, so that the listing is not served from a cache.
     Fresh,
 }
 
-/// Whether a volume without `cluster.json` may become a new cluster: nobody remembers one, and
-/// there is nothing on it but what an interrupted first start leaves.
+/// Checks that a volume without `cluster.json` may become a new cluster: the index directory
+/// records no cluster ID, and the volume holds only leftovers of an interrupted first startup.
 async fn check_new(
     files: &Files,
     remembered: Option<&str>,
@@ -275,7 +276,7 @@ async fn check_new(
             if dir.join(&name) == layout::brokers_dir() {
                 continue;
             }
-            // Directories that a first start makes are empty until it has finished.
+            // The state directories stay empty until the first startup has finished.
             let made = layout::STATE_DIRS.contains(&name.as_str());
             if !made || !is_empty(files, &dir.join(&name)).await? {
                 let name = dir.join(&name).to_string();
@@ -297,7 +298,7 @@ async fn is_empty(files: &Files, dir: &VolumePath) -> Result<bool, VolumeError> 
     }
 }
 
-/// Makes the directories that everything after this relies on.
+/// Creates the directories that the later steps need.
 async fn make_dirs(files: &Files, broker: BrokerId) -> Result<(), StartError> {
     let volume = &files.volume;
     volume.create_dir_all(&layout::owners_dir()).await?;
@@ -309,11 +310,11 @@ async fn make_dirs(files: &Files, broker: BrokerId) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Proves that a file can be renamed from the cluster directory into the data directory.
+/// Verifies that a file can be renamed from the cluster directory into the data directory.
 async fn trial_rename(files: &Files, broker: BrokerId) -> Result<(), StartError> {
     let (from, to) = layout::trial_rename(broker);
     match files.volume.create_new(&from).await {
-        // Left by a crash, and as good as a new one.
+        // A file left by a crash can be reused.
         Ok(_) | Err(VolumeError::AlreadyExists { .. }) => {}
         Err(error) => return Err(error.into()),
     }
@@ -328,7 +329,8 @@ async fn trial_rename(files: &Files, broker: BrokerId) -> Result<(), StartError>
     Ok(())
 }
 
-/// Reads `cluster.json` as its owner, or creates it on an empty volume; then remembers its id.
+/// Reads `cluster.json` under the controller's claim, or creates it on an empty volume. Then
+/// records the cluster ID in the index directory.
 pub(super) async fn settle_cluster(
     ports: &Ports,
     files: &Files,
@@ -367,7 +369,7 @@ pub(super) async fn settle_cluster(
     Ok(cluster)
 }
 
-/// The local directory may be full like the volume, and on the same file system.
+/// Reports a full index directory as a full volume, because they may share a file system.
 fn identity_error(error: &io::Error) -> StartError {
     let path = error.to_string();
     match error.kind() {
@@ -376,8 +378,8 @@ fn identity_error(error: &io::Error) -> StartError {
     }
 }
 
-/// A random UUID as Kafka writes ids: base64url without padding, 22 characters, not beginning with
-/// `-`, which command lines take for a flag.
+/// A random UUID in Kafka's format: 22 characters of unpadded base64url. It never begins with `-`,
+/// which command-line tools would parse as a flag.
 fn new_cluster_id(env: &Env) -> String {
     loop {
         let id = URL_SAFE_NO_PAD.encode(env.uuid().as_bytes());

@@ -1,8 +1,8 @@
-//! The controller: the one writer of `assignment.json`, topics and tombstones.
+//! The controller: the only writer of `assignment.json`, topic files and topic tombstones.
 //!
-//! It decides from memory, which is what it read after its claim, and replaces files one by one;
-//! what a failed replace leaves unknown is read again (*settled*) before the next decision on that
-//! name. Topics become visible to readers with the assignment that lists them, not before.
+//! It loads its state after claiming the role, decides from memory, and replaces one file at a
+//! time. After a failed write the topic is *unsettled*: its files must be reread before it can be
+//! changed again. A topic becomes visible to readers only with the assignment that lists it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -44,27 +44,27 @@ pub(super) struct Controller {
     pub(super) has_secret: bool,
     /// The written assignment needs no further balancing.
     pub(super) is_balanced: bool,
-    /// The next assignment takes a step of balancing.
+    /// The next assignment includes one rebalancing step.
     pub(super) balancing: bool,
-    /// The assignment is written elsewhere.
+    /// The assignment is managed externally.
     assigned: bool,
     pub(super) cluster: ClusterFile,
     /// `cluster.json` must be read again before it is changed.
     pub(super) cluster_unsettled: bool,
     epoch: u64,
     health: Health,
-    /// The assignment as last written; what was uncertain counts as written.
+    /// The last assignment written. A write with an unknown outcome counts as written.
     pub(super) written: Option<AssignmentFile>,
     pub(super) topics: TopicIndex,
-    /// Names whose files must be read again before they are decided on.
+    /// Topics whose files must be reread before they can be changed.
     unsettled: BTreeSet<String>,
-    /// Whether the assignment on the volume is behind.
+    /// Whether the assignment on the volume is out of date.
     pub(super) dirty: bool,
 }
 
 impl Controller {
-    /// Reads what earlier controllers left, finishes what they left half done, and writes the
-    /// first assignment of this one.
+    /// Loads the previous controller's state, completes its interrupted topic deletions, and writes
+    /// this controller's first assignment.
     pub(super) async fn load(
         ports: &Ports,
         files: &Files,
@@ -119,7 +119,7 @@ impl Controller {
         Ok(())
     }
 
-    /// Reads the files of one name, and makes memory what they say.
+    /// Rereads one topic's files and updates the in-memory state to match.
     async fn settle(&mut self, name: &str, every_tombstone: bool) -> Result<(), OwnedError> {
         let known = Known {
             topics: &self.topics,
@@ -142,7 +142,7 @@ impl Controller {
         Ok(())
     }
 
-    /// Settles every name that a failure left unknown; those that fail again stay unknown.
+    /// Rereads every file whose last write failed. Topics that cannot be read stay unsettled.
     pub(super) async fn settle_all(&mut self) {
         self.settle_cluster().await;
         for name in self.unsettled.clone() {
@@ -194,7 +194,7 @@ impl Controller {
         check_configs(&new.configs)
     }
 
-    /// Whoever writes the assignment changes topics too.
+    /// Rejects topic changes if the assignment is managed externally.
     fn may_change(&self) -> Result<(), TopicError> {
         if self.assigned {
             let why = "topics are managed by another controller".to_owned();
@@ -203,7 +203,7 @@ impl Controller {
         Ok(())
     }
 
-    /// A topic whose files are known, to be changed.
+    /// Looks up a topic to change. Fails if the outcome of its last change is unknown.
     fn settled(&self, id: Uuid) -> Result<Arc<Topic>, TopicError> {
         self.may_change()?;
         let topic = self.topics.by_id(id).ok_or(TopicError::UnknownId { id })?;
@@ -230,7 +230,7 @@ impl Controller {
         self.changed(topic, outcome)
     }
 
-    /// Gives a topic more partitions. They are not visible before [`Controller::commit`].
+    /// Adds partitions to a topic. They are not visible before [`Controller::commit`].
     pub(super) async fn add_partitions(
         &mut self,
         id: Uuid,
@@ -247,7 +247,7 @@ impl Controller {
         self.changed(topic, outcome)
     }
 
-    /// Takes over what was written, or forgets what is not known any more.
+    /// Applies a successful write to the in-memory state, or marks the topic unsettled.
     fn changed(
         &mut self,
         topic: Topic,
@@ -263,8 +263,8 @@ impl Controller {
         Ok(topic)
     }
 
-    /// An id that no topic has or had. Kafka's ids don't begin with `-` in base64url, whose first
-    /// digit is the first six bits.
+    /// Generates an unused topic ID. As in Kafka, its base64url form never begins with `-`, which
+    /// encodes 62 in the first six bits.
     fn new_topic_id(&self) -> Uuid {
         loop {
             let id = self.env.uuid();
@@ -276,8 +276,8 @@ impl Controller {
         }
     }
 
-    /// The shards of a topic that grows to `total` partitions. A lone broker uses its shards in
-    /// turn, from one that the topic's id chooses.
+    /// Chooses the shards of a topic that grows to `total` partitions. A single broker assigns them
+    /// round-robin, starting at a shard derived from the topic ID.
     fn choose_shards(&self, topic: &Topic, total: u32) -> Vec<ShardId> {
         let owners = self.written.iter().flat_map(|file| &file.shards);
         let owners: Vec<BrokerId> = owners.map(|shard| shard.broker).collect();
@@ -306,7 +306,7 @@ impl Controller {
         self.topics.remove(&topic);
         self.dirty = true;
         if let Err(error) = self.files.bury(&name, id).await {
-            // It is gone all the same; the body follows when the name is settled.
+            // The deletion is already committed. Settling the topic retries this step.
             tracing::debug!(
                 %error,
                 topic = name,
@@ -317,7 +317,7 @@ impl Controller {
         Ok(())
     }
 
-    /// Whether another controller has claimed.
+    /// Fails with `Stale` if another controller has claimed the role.
     pub(super) async fn check(&self) -> Result<(), OwnedError> {
         self.files.check().await
     }
@@ -328,8 +328,8 @@ impl Controller {
         self.health = health;
     }
 
-    /// Takes the assignment that another controller has written, if it is newer: whether it is.
-    /// Of a broker that is not assigned, its own is the newest.
+    /// Adopts an externally managed assignment if it is newer, and returns whether it did. Does
+    /// nothing if this controller writes the assignment itself.
     pub(super) async fn follow(&mut self) -> Result<bool, VolumeError> {
         if !self.assigned {
             return Ok(false);
@@ -348,8 +348,8 @@ impl Controller {
         Ok(newer)
     }
 
-    /// Writes the assignment if it is behind. `Ok(true)`: there is something new to publish. Of a
-    /// broker that is assigned nothing of it is its own to write.
+    /// Writes the assignment if it is out of date, and returns whether there is a new view to
+    /// publish. Never writes an externally managed assignment.
     pub(super) async fn commit(&mut self) -> Result<bool, OwnedError> {
         if !self.dirty || self.assigned {
             return Ok(false);
@@ -392,14 +392,14 @@ impl Controller {
                 self.written = Some(next);
                 self.dirty = false;
             }
-            // Someone may have read it: its version is used up, and its epochs count.
+            // Another broker may have read it, so its version and epochs count as used.
             Err(OwnedError::MaybeApplied(_)) => self.written = Some(next),
             Err(_) => {}
         }
         outcome
     }
 
-    /// What readers may see. Only after a commit without error.
+    /// Builds the snapshot for readers. Call it only after a successful commit.
     pub(super) fn view(&self) -> Option<ClusterView> {
         let file = self.written.as_ref()?;
         let mut topics = self.topics.clone();
@@ -414,7 +414,7 @@ impl Controller {
     }
 }
 
-/// A failed change of a topic's files, as an answer.
+/// Converts a failed write of a topic's files into the caller's error.
 fn topic_error(error: OwnedError, name: &str) -> TopicError {
     match error {
         OwnedError::Stale => TopicError::NotController,

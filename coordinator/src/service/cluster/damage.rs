@@ -1,4 +1,4 @@
-//! Files that can't be what was written: copied aside, reported, never overwritten by a guess.
+//! Reports corrupt files and copies them to quarantine (`INV-V1`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,49 +11,49 @@ use store_adapter::volume::{Volume, VolumeError, VolumePath};
 use super::files::failure::Failure;
 use crate::volume::layout;
 
-/// Reports and copies that are kept. Further damage is logged and counted only.
+/// Maximum reports, and maximum quarantine copies. Further corruption is only logged.
 const KEPT_MAX: usize = 1000;
 
-/// One damaged file.
+/// A corrupt file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Damage {
     /// The file.
     pub path: String,
     /// What is wrong with it.
     pub why: String,
-    /// Where its bytes were copied; `None` when there were none to copy, or that failed.
+    /// The path of the quarantine copy; `None` if there was nothing to copy or copying failed.
     pub copy: Option<String>,
     /// When it was found, ms since the Unix epoch.
     pub found_ms: i64,
 }
 
-/// What was found damaged since this process started, by path.
+/// The corrupt files found since this process started, by path.
 #[derive(Debug, Default)]
 pub struct DamageLog {
     found: Mutex<BTreeMap<String, Damage>>,
-    /// Copies are made one after the other.
+    /// Serializes copies to quarantine.
     copying: tokio::sync::Mutex<()>,
     /// The latest write of coordinator state that failed.
     pub(super) failure: Mutex<Option<Failure>>,
 }
 
 impl DamageLog {
-    /// Every damaged file, by path.
+    /// Every corrupt file, ordered by path.
     pub fn list(&self) -> Vec<Damage> {
         self.found.lock().values().cloned().collect()
     }
 
-    /// How many files are damaged.
+    /// The number of corrupt files.
     pub fn len(&self) -> usize {
         self.found.lock().len()
     }
 
-    /// Whether nothing was found damaged.
+    /// Whether no corruption was found.
     pub fn is_empty(&self) -> bool {
         self.found.lock().is_empty()
     }
 
-    /// Reports one file: one log line the first time.
+    /// Records and logs a corrupt file, unless it is already recorded with the same reason.
     pub(super) fn report(&self, damage: Damage) {
         let mut found = self.found.lock();
         let known = found.get(&damage.path).map(|known| &known.why);
@@ -72,39 +72,39 @@ impl DamageLog {
     }
 }
 
-/// Why damaged bytes were not copied.
+/// Why a corrupt file was not copied to quarantine.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum NoCopy {
-    /// There are as many copies as are kept.
+    /// The quarantine directory has reached its limit.
     #[error("{dir} has reached its limit of {KEPT_MAX} copies; delete those you do not need")]
     TooMany {
         /// The directory of the copies.
         dir: String,
     },
-    /// The volume did not do it.
+    /// A volume operation failed.
     #[error(transparent)]
     Volume(#[from] VolumeError),
 }
 
-/// Damaged bytes on their way into quarantine.
+/// Copies corrupt files to the quarantine directory.
 #[derive(Debug)]
 pub(super) struct Quarantine<'a> {
     pub(super) volume: &'a Arc<dyn Volume>,
     pub(super) broker: BrokerId,
-    /// Tells the temporary names of this broker's processes apart.
+    /// Distinguishes the temporary files of this broker's processes.
     pub(super) now_ms: i64,
 }
 
 impl Quarantine<'_> {
-    /// Copies damaged bytes of `path`. Equal bytes of one path have one copy, which is durable and
-    /// whole when it has its name.
+    /// Copies the corrupt `bytes` of `path`, once per path and content. The copy gets its final
+    /// name only after it is complete and synced.
     pub(super) async fn copy(
         &self,
         log: &DamageLog,
         path: &VolumePath,
         bytes: Bytes,
     ) -> Result<VolumePath, NoCopy> {
-        // What another copy of this process has begun would look like what a crash left.
+        // A concurrent copy's temporary file would be mistaken for a crash leftover and removed.
         let _one_at_a_time = log.copying.lock().await;
         let dir = layout::quarantine_dir();
         self.volume.create_dir_all(&dir).await?;
@@ -137,7 +137,7 @@ impl Quarantine<'_> {
         Ok(copy)
     }
 
-    /// Whether a copy is there; one that is not whole is of an older version.
+    /// Whether a complete copy exists. An older release may have left a partial one.
     async fn is_whole(&self, copy: &VolumePath, bytes: &Bytes) -> Result<bool, VolumeError> {
         let len = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
         match self.volume.read(copy, len).await {
@@ -161,7 +161,7 @@ async fn remove_if_there(volume: &Arc<dyn Volume>, path: &VolumePath) -> Result<
     }
 }
 
-/// FNV-1a, 64 bits: tells contents apart in file names; nothing depends on its strength.
+/// 64-bit FNV-1a, to give different contents different file names. It need not be secure.
 fn fnv1a64(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
@@ -214,13 +214,13 @@ mod tests {
             .create_dir_all(&layout::quarantine_dir())
             .await
             .unwrap();
-        // There is room for the name, and none for the bytes.
+        // The file can be created, but there is no space for its content.
         memory.set_total(0);
         let full = copied(&volume, 1, &path).await.unwrap_err();
         assert!(matches!(full, NoCopy::Volume(VolumeError::NoSpace { .. })));
         assert!(kept(&volume).await.is_empty());
         memory.set_total(1 << 20);
-        // What a process left that died while it copied.
+        // Left by a process that crashed during a copy.
         let left = layout::quarantine_dir().join("~copy-kaas-0-1");
         volume.create_new(&left).await.unwrap();
         let copy = copied(&volume, 2, &path).await.unwrap();
@@ -230,7 +230,7 @@ mod tests {
         )];
         assert_eq!(kept(&volume).await, whole);
         assert_eq!(copied(&volume, 3, &path).await.unwrap(), copy);
-        // A copy that an older version left half done takes nobody in.
+        // A partial copy left by an older release is replaced.
         volume.remove(&copy).await.unwrap();
         volume.create_new(&copy).await.unwrap();
         assert_eq!(copied(&volume, 4, &path).await.unwrap(), copy);
@@ -251,7 +251,7 @@ mod tests {
             "__cluster/quarantine has reached its limit of 1000 copies; delete those you do not \
              need"
         );
-        // What has its copy needs no other.
+        // A file that already has a copy is not affected by the limit.
         copied(&volume, 1, &path(0)).await.unwrap();
     }
 

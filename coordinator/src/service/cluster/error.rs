@@ -1,4 +1,4 @@
-//! Why a broker does not start, and why a topic or a file was not changed.
+//! Errors from broker startup, topic changes and file operations.
 
 use store_adapter::ids::BrokerId;
 use store_adapter::volume::VolumeError;
@@ -10,15 +10,15 @@ use crate::volume::layout;
 /// Why a broker did not start on a volume.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StartError {
-    /// The data directory belongs to a cluster, and the volume to none: most likely it is not
-    /// mounted.
+    /// The index directory records a cluster ID, but the volume has no cluster. Most likely the
+    /// volume is not mounted.
     #[error(
         "this broker belongs to cluster {remembered}, but the volume has no \
          __cluster/cluster.json; check that the volume is mounted. To start a new cluster instead, \
          delete the file cluster-id in the index directory"
     )]
     VolumeMissing {
-        /// The cluster that was remembered.
+        /// The cluster ID in the index directory.
         remembered: String,
     },
     /// The volume belongs to another cluster.
@@ -28,21 +28,21 @@ pub enum StartError {
          the index directory are the intended ones"
     )]
     OtherCluster {
-        /// The cluster that was remembered.
+        /// The cluster ID in the index directory.
         remembered: String,
-        /// The cluster of the volume.
+        /// The cluster ID on the volume.
         found: String,
     },
-    /// The volume has no cluster yet something is on it.
+    /// The volume has no cluster but is not empty.
     #[error(
         "the volume has no __cluster/cluster.json and is not empty (it contains {name:?}); use an \
          empty directory for a new cluster"
     )]
     NotEmpty {
-        /// What was found first.
+        /// The first unexpected entry.
         name: String,
     },
-    /// The volume was written by another version.
+    /// The volume has an unsupported layout version.
     #[error(
         "the volume has layout version {found}, but this release supports only versions 1 and 2"
     )]
@@ -50,7 +50,7 @@ pub enum StartError {
         /// The version.
         found: u32,
     },
-    /// The same broker runs already.
+    /// A process with the same broker ID is already running.
     #[error(
         "broker {} is already running on host {host} as process {pid}; stop that process, or give \
          this broker another --broker-id to join it",
@@ -64,7 +64,7 @@ pub enum StartError {
         /// Its process id there.
         pid: u32,
     },
-    /// Another broker uses the volume, and this one was started alone.
+    /// Another broker is using the volume, and this one was started as a single broker.
     #[error(
         "broker {} is using this volume on host {host} (process {pid}), but this broker was \
          started as a single broker; stop that process or use a different data directory",
@@ -78,24 +78,25 @@ pub enum StartError {
         /// Its process id there.
         pid: u32,
     },
-    /// This broker cannot be in one cluster with another that runs on the volume.
+    /// This broker is incompatible with another one running on the volume.
     #[error("cannot join broker {}, which is running on this volume: {why}", .broker.0)]
     CannotJoin {
         /// The other broker.
         broker: BrokerId,
-        /// What differs, and what to do.
+        /// The incompatibility and how to fix it.
         why: String,
     },
     /// Another process of this broker started at the same time.
     #[error("another process with the same broker id took over during startup")]
     TakenOver,
-    /// The cluster directory and the data directory are not one file system.
+    /// A test rename from the cluster directory to the data directory failed, for example because
+    /// they are on different file systems.
     #[error(
         "failed to rename a file from __cluster into the data directory ({0}); both must be on the \
          same file system, and it must support atomic renames"
     )]
     NoRename(VolumeError),
-    /// A file that nothing can go on without is damaged.
+    /// A file required for startup is corrupt.
     #[error(
         "{path} is corrupt: {why}. Restore it from a backup; any readable content was copied to \
          __cluster/quarantine"
@@ -106,10 +107,10 @@ pub enum StartError {
         /// What is wrong with it.
         why: String,
     },
-    /// The volume did not do it.
+    /// A volume operation failed.
     #[error("failed to access the volume: {0}")]
     Volume(#[from] VolumeError),
-    /// The remembered cluster id can't be read or written.
+    /// The cluster ID file in the index directory cannot be read or written.
     #[error("failed to read or write the local cluster id file: {0}")]
     Identity(String),
     /// The store cannot be used with this volume.
@@ -133,13 +134,13 @@ impl From<OwnedError> for StartError {
 /// Why a file of this broker was not read or written.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NodeError {
-    /// Another instance or controller owns the file: this process serves no longer.
+    /// Another instance or controller owns the file, so this process may not change it.
     #[error("another broker process has taken over")]
     Fenced,
-    /// Not led here, or no such partition.
+    /// This broker is not the partition's leader, or the partition does not exist.
     #[error("this broker is not the leader for the partition")]
     NotLeader,
-    /// The file is damaged; others are not affected.
+    /// The file is corrupt. Other files are not affected.
     #[error("{path} is corrupt: {why}")]
     Damaged {
         /// The file.
@@ -147,7 +148,7 @@ pub enum NodeError {
         /// What is wrong with it.
         why: String,
     },
-    /// The volume did not do it, or its outcome is not known; may be tried again.
+    /// A volume operation failed or its outcome is unknown. Retriable.
     #[error("the volume is unavailable: {0}")]
     Unavailable(String),
     /// The node has stopped.
@@ -179,8 +180,8 @@ pub enum TopicError {
         /// The name.
         name: String,
     },
-    /// The name differs from an existing one in `.` and `_` only, which metric names can't tell
-    /// apart. Kafka answers it like an illegal name.
+    /// The name differs from an existing one only in `.` versus `_`, so their metric names would
+    /// collide. Kafka treats this as an invalid name.
     #[error("topic {name:?} collides with the existing topic {existing:?}")]
     Collides {
         /// The name.
@@ -191,27 +192,27 @@ pub enum TopicError {
     /// The number of partitions is out of range.
     #[error("the number of partitions must be between 1 and {max}, but is {asked}")]
     InvalidPartitions {
-        /// What was asked for.
+        /// The requested count.
         asked: u32,
-        /// The most.
+        /// The limit.
         max: u32,
     },
-    /// The cluster has as many partitions as it takes.
+    /// The cluster would exceed its partition limit.
     #[error("the cluster would exceed its limit of {max} partitions")]
     TooManyPartitions {
-        /// The most.
+        /// The limit.
         max: usize,
     },
-    /// A topic does not shrink, and stays what it is only when nobody asks.
+    /// The requested partition count is not greater than the current one.
     #[error("the topic already has {have} partitions")]
     NotMorePartitions {
-        /// How many it has.
+        /// The current count.
         have: u32,
     },
     /// The configs are too large.
     #[error("the topic's configs exceed the limit of {max} bytes")]
     ConfigsTooLarge {
-        /// The most.
+        /// The limit, in bytes.
         max: usize,
     },
     /// No topic has that id.
@@ -220,7 +221,7 @@ pub enum TopicError {
         /// The id.
         id: Uuid,
     },
-    /// The files of the topic of that name are damaged.
+    /// A topic with this name exists, but its files are corrupt.
     #[error("topic {name:?} exists, but a file in {} is corrupt", layout::topic_dir(.name))]
     Damaged {
         /// The name.
@@ -229,7 +230,7 @@ pub enum TopicError {
     /// Another broker is the controller.
     #[error("this broker is not the controller")]
     NotController,
-    /// The volume did not do it, or its outcome is not known; may be tried again.
+    /// A volume operation failed or its outcome is unknown. Retriable.
     #[error("the topic operation could not be completed: {0}")]
     Unavailable(String),
     /// The node has stopped.

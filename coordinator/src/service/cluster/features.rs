@@ -1,5 +1,4 @@
-//! What `cluster.json` keeps beside the cluster's id: levels of finalized features (KIP-584), and
-//! configs of brokers that were set while they ran.
+//! Finalized feature levels (KIP-584) and dynamic broker configs, both stored in `cluster.json`.
 
 use std::collections::BTreeMap;
 
@@ -16,8 +15,7 @@ pub type Levels = BTreeMap<String, i16>;
 /// Configs that were set, by Kafka's names.
 pub type Configs = BTreeMap<String, String>;
 
-/// Configs of brokers that were set while they ran: of each by its number, and under the empty
-/// name those of every broker.
+/// Dynamic broker configs by broker ID. The empty key holds the cluster-wide defaults.
 pub type BrokerConfigs = BTreeMap<String, Configs>;
 
 /// The features that the cluster has finalized.
@@ -25,7 +23,7 @@ pub type BrokerConfigs = BTreeMap<String, Configs>;
 pub struct FinalizedFeatures {
     /// Their levels; 0 is off.
     pub levels: Levels,
-    /// Grows with every change, from 0.
+    /// Starts at 0 and increases with every change.
     pub epoch: i64,
 }
 
@@ -38,7 +36,7 @@ impl FinalizedFeatures {
     }
 }
 
-/// The file with the levels that it lacks; `None` if it lacks none.
+/// Returns `cluster` with its missing feature levels taken from `initial`; `None` if it has all.
 pub(super) fn completed(cluster: &ClusterFile, initial: &Levels) -> Option<ClusterFile> {
     let mut next = cluster.clone();
     for (name, level) in initial {
@@ -60,8 +58,8 @@ impl Controller {
         self.change_cluster(change).await
     }
 
-    /// Replaces the configs of a broker, or under the empty name of every broker. They are not
-    /// visible before [`Controller::commit`].
+    /// Replaces a broker's dynamic configs, or the cluster-wide defaults if `broker` is empty. They
+    /// are not visible before [`Controller::commit`].
     pub(super) async fn alter_broker(
         &mut self,
         broker: String,
@@ -102,7 +100,7 @@ impl Controller {
         Ok(written?)
     }
 
-    /// Reads `cluster.json` again where the outcome of a change is not known.
+    /// Rereads `cluster.json` if the outcome of the last write is unknown.
     pub(super) async fn settle_cluster(&mut self) {
         if !self.cluster_unsettled {
             return;

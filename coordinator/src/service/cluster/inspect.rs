@@ -1,7 +1,7 @@
-//! Files that every broker may read, for people: fences, marker queues, blocks of producer ids.
+//! Read-only access for operators to producer fences, marker queues and producer ID blocks.
 //!
-//! They are read as they are found. One that can't be read is shown with the reason; whoever owns
-//! it reports it.
+//! Files are read without a claim. An unreadable file is returned with its error, and reporting it
+//! as corrupt is left to its owner.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use store_adapter::volume::{Volume, VolumeError, VolumePath};
 use crate::volume::format::{FencesFile, Format, IdBlockFile, MarkerQueueFile, decode};
 use crate::volume::layout::{self, Place};
 
-/// Queue entries that are read at most; more are counted.
+/// Maximum queue entries to read. Further entries are only counted.
 pub const QUEUE_SHOWN_MAX: usize = 10_000;
 
 /// A file of a broker.
@@ -19,26 +19,26 @@ pub const QUEUE_SHOWN_MAX: usize = 10_000;
 pub struct Found<T> {
     /// The broker that writes it.
     pub broker: BrokerId,
-    /// What it says, or why it can't be read.
+    /// The parsed content, or why the file cannot be read.
     pub content: Result<T, String>,
 }
 
-/// Markers that a broker is to write, or has written.
+/// A marker queue entry, pending or done.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QueuedMarkers {
-    /// The broker that is to write them.
+    /// The broker that must write the markers.
     pub to: BrokerId,
     /// The producer.
     pub pid: ProducerId,
     /// The epoch of its records.
     pub epoch: ProducerEpoch,
-    /// The transaction that was confirmed; `None` while it was not.
+    /// The transaction's sequence number if the entry is done; `None` while it is pending.
     pub done: Option<u64>,
-    /// What the entry says, or why it can't be read.
+    /// The parsed entry, or why it cannot be read.
     pub content: Result<MarkerQueueFile, String>,
 }
 
-/// The files. Every method is awaited in an io task only.
+/// Reads the files of all brokers. Await its methods only in I/O tasks.
 #[derive(Debug, Clone)]
 pub struct SharedFiles(pub Arc<dyn Volume>);
 
@@ -106,7 +106,7 @@ impl SharedFiles {
                     more += 1;
                     continue;
                 }
-                // What was confirmed or removed since the listing is no entry any more.
+                // Skip an entry that was completed or removed since the listing.
                 let content = match self.volume().read(&path, MarkerQueueFile::LEN_MAX).await {
                     Err(error) if error.is_not_found() => continue,
                     Err(error) => Err(error.to_string()),

@@ -1,5 +1,5 @@
-//! Which brokers are alive, and when this one should claim the controller's role. No I/O and no
-//! clock: the watcher reports what it read and how much time it spent watching.
+//! Failure detection and controller election. This module uses no I/O and no clock: the watcher
+//! passes in the registrations it read and the time it spent watching.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,9 +14,9 @@ use crate::volume::format::{Health, Registration};
 #[derive(Debug, Clone)]
 pub(super) struct Watched {
     pub(super) registration: Registration,
-    /// For how long it was watched without a heartbeat.
+    /// How long the broker has been watched without a heartbeat.
     pub(super) silent: Duration,
-    /// Whether this process has evidence that it ran.
+    /// Whether this process has observed the broker running.
     pub(super) seen: bool,
 }
 
@@ -29,7 +29,7 @@ impl Watched {
         }
     }
 
-    /// Each broker's own session timeout applies to it, so that brokers may differ in theirs.
+    /// Uses the watched broker's own session timeout, so brokers may have different timeouts.
     pub(super) fn health(&self, default_timeout: Duration) -> Option<Health> {
         let member = self.registration.member();
         let own_timeout = member.as_ref().map(|m| Duration::from_millis(m.session_ms));
@@ -72,7 +72,7 @@ pub(super) fn is_any_overdue(others: &Others, (heartbeat, timeout): (Duration, D
     overdue.any(|other| other.health(timeout) != Some(Health::Dead))
 }
 
-/// What the controller's area contains.
+/// The state of the controller role: its current holder and the highest claim number.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Seat {
     pub(super) holder: Option<PresentOwner>,
@@ -80,7 +80,7 @@ pub(super) struct Seat {
 }
 
 impl Seat {
-    /// The member that holds the seat, unless its process is known to be gone.
+    /// The member that holds the controller role, unless its process is known to be gone.
     pub(super) fn occupant<'a>(&self, members: &'a [Member]) -> Option<&'a Member> {
         let holder = self.holder?;
         members.iter().find(|member| {
@@ -100,12 +100,12 @@ impl Seat {
 pub(super) struct Election {
     seat: Seat,
     vacant: Duration,
-    /// The last number that this broker tried. A stale listing may lack it.
+    /// The last claim number that this broker tried. A stale listing may omit it.
     bid: u64,
 }
 
 impl Election {
-    /// The claim to make now, if any.
+    /// Returns the claim number to attempt now, if any.
     pub(super) fn step(
         &mut self,
         own: BrokerId,
@@ -115,7 +115,7 @@ impl Election {
         (heartbeat, timeout): (Duration, Duration),
     ) -> Option<u64> {
         let is_same = std::mem::replace(&mut self.seat, seat) == seat;
-        // This broker is a follower, so a seat in its own name is vacant.
+        // This broker is a follower, so the role is vacant if it is the recorded holder.
         if seat.occupant(members).is_some_and(|one| one.id != own) {
             self.vacant = Duration::ZERO;
             return None;
@@ -139,7 +139,7 @@ impl Election {
         if highest > held {
             wait += timeout;
         } else if self.bid == held && held > 0 {
-            // This broker won the seat and then failed to load the controller's files.
+            // This broker won the election and then failed to load the controller's files.
             wait += heartbeat;
         }
         if self.vacant < wait {
@@ -169,7 +169,7 @@ pub(super) mod tests {
         }
     }
 
-    /// The first bids of a broker within ten seconds, with their times in milliseconds.
+    /// A broker's first two claims within ten seconds, as (time in ms, claim number).
     fn bids(own: i32, highest_claim: u64, health: [Option<Health>; 3]) -> Vec<(u64, u64)> {
         let holder = PresentOwner {
             epoch: OwnerEpoch::single(7),

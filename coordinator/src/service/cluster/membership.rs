@@ -1,4 +1,4 @@
-//! A broker as one member of a cluster: its settings, the other members, and who may join.
+//! Cluster membership: this broker's settings, the other members, and compatibility checks.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -43,7 +43,7 @@ impl fmt::Debug for Secret {
 pub struct Membership {
     /// Identifies the store. All members must have the same.
     pub store: String,
-    /// The setting that keeps this broker from sharing the volume, if there is one.
+    /// The setting that prevents this broker from sharing the volume, if any.
     pub exclusive: Option<String>,
     /// The defaults that decide which records are deleted. All members must have the same, because
     /// any of them may come to own the only copy.
@@ -54,8 +54,8 @@ pub struct Membership {
     pub session_timeout: Duration,
     /// `auto.leader.rebalance.enable`.
     pub rebalance: bool,
-    /// Whether reading the volume costs requests to a file server. The broker then polls once per
-    /// heartbeat while nothing happens.
+    /// Whether reading the volume costs requests to a file server. If so, the broker polls only
+    /// once per heartbeat while the cluster is idle.
     pub polls_sparingly: bool,
     /// Becomes the cluster's secret if this broker is the one to create it.
     pub new_secret: Secret,
@@ -76,7 +76,7 @@ impl Membership {
         }
     }
 
-    /// What the registration tells the other brokers.
+    /// The settings that this broker publishes in its registration.
     pub(super) fn info(&self, config: &NodeConfig) -> MemberInfo {
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         MemberInfo {
@@ -97,9 +97,9 @@ impl Membership {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Member {
-    /// Its id.
+    /// The broker ID.
     pub id: BrokerId,
-    /// The number of its process.
+    /// The instance number of its process.
     pub instance: u64,
     /// `None` until a heartbeat is seen or the session times out.
     pub health: Option<Health>,
@@ -115,7 +115,7 @@ pub struct Member {
 }
 
 impl Member {
-    /// Whether it is known to run.
+    /// Whether the broker is known to be running.
     pub fn is_live(&self) -> bool {
         matches!(self.health, Some(Health::Alive | Health::Draining))
     }
@@ -159,20 +159,20 @@ pub(super) fn conflict(
     })
 }
 
-/// What the watcher publishes.
+/// The registered brokers and election state, as published by the watcher.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Roster {
     /// Every registered broker, including this one, by id.
     pub members: Vec<Member>,
-    /// The controller claim that this broker should try to make.
+    /// The number of the controller claim that this broker should attempt.
     pub(super) bid: Option<u64>,
     /// The live controller, if this broker cannot be in its cluster.
     pub(super) rejected_by: Option<Member>,
 }
 
 impl ClusterNode {
-    /// Follows the registered brokers.
+    /// Subscribes to changes of the registered brokers.
     pub fn roster(&self) -> watch::Receiver<Roster> {
         self.roster.clone()
     }
@@ -187,8 +187,8 @@ impl ClusterNode {
         self.standing.is_leading() && self.view.borrow().assignment.controller == self.broker
     }
 
-    /// False after this broker has been out of touch with its cluster for the session timeout, and
-    /// until it has read the assignment again.
+    /// Whether the view can be trusted. False from the time this broker has lost contact with its
+    /// cluster for the session timeout until it has reread the assignment.
     pub fn is_current(&self) -> bool {
         self.standing.is_current()
     }
@@ -198,7 +198,7 @@ impl ClusterNode {
         self.standing.secret()
     }
 
-    /// Tells the other brokers where to connect to this one.
+    /// Publishes the address at which other brokers can connect to this one.
     pub fn set_peer_address(&self, address: String) {
         // A stopped broker needs no address.
         self.orders.send(Order::Peer(address)).unwrap_or_default();
@@ -211,11 +211,11 @@ impl ClusterNode {
         self.orders.send(Order::Refresh(reply)).is_ok() && done.await.unwrap_or(false)
     }
 
-    /// Checks on the volume that nobody has taken `area` over from `epoch`. The check begins after
-    /// the call, and concurrent calls share it.
+    /// Checks on the volume that `area` has not been taken over since `epoch`. The check begins
+    /// after this call (`INV-V2`), and concurrent calls share it.
     ///
     /// # Errors
-    /// [`NodeError::NotLeader`] if somebody has; any other error if that is unknown.
+    /// [`NodeError::NotLeader`] after a takeover; any other error if the owner is unknown.
     pub async fn confirm_owner(&self, area: Area, epoch: OwnerEpoch) -> Result<(), NodeError> {
         let present = self.owners.read(area).await?;
         let is_newer = present.is_some_and(|present| {

@@ -1,14 +1,16 @@
-//! A broker process on a volume: how it starts, what it owns, and how it changes topics.
+//! A broker's membership in the cluster: startup, ownership of areas, and topic changes.
 //!
-//! [`ClusterNode`] is a handle. All file work is one io task behind a bounded channel, so callers
-//! on async workers never touch the volume. Readers get immutable snapshots ([`ClusterView`]).
+//! [`ClusterNode`] is a handle. It sends file operations to an I/O task over a bounded channel, so
+//! callers on async workers never block on the volume. Readers get immutable snapshots
+//! ([`ClusterView`]).
 //!
-//! One broker is the controller: it alone changes topics and writes `assignment.json`, which says
-//! who owns what. The others follow that file, and elect a new controller when its heartbeat stops.
-//! A lone broker is its own controller. Safety rests on claims, never on heartbeats or clocks.
+//! One broker is the controller. Only the controller changes topics and writes `assignment.json`,
+//! which lists the owner of each area. The other brokers follow that file, and elect a new
+//! controller when its heartbeat stops. A single broker is its own controller. Safety depends on
+//! claims (owner epochs), never on heartbeats or clocks.
 //!
-//! A broker that is *assigned* ([`NodeConfig::assigned`]) follows an assignment that is written
-//! elsewhere, and takes no part in elections.
+//! With [`NodeConfig::assigned`], a broker follows an externally written assignment and takes no
+//! part in elections.
 
 mod audit;
 mod balance;
@@ -72,59 +74,59 @@ use owners::Owners;
 use standing::Standing;
 use watcher::Order;
 
-/// The most partitions of one topic. Kafka names no limit; this bounds what one request can make
-/// the broker allocate.
+/// Maximum partitions per topic. Kafka has no such limit; this one bounds the memory that a single
+/// request can allocate.
 pub const TOPIC_PARTITIONS_MAX: u32 = 10_000;
-/// The most partitions of a cluster: the assignment lists each.
+/// Maximum partitions per cluster, because the assignment file lists every one.
 pub const PARTITIONS_MAX: usize = 200_000;
-/// The most bytes of keys and values of a topic's configs.
+/// Maximum total size of a topic's config keys and values, in bytes.
 pub const CONFIGS_LEN_MAX: usize = 64 << 10;
-/// Commands that wait for the io task before callers wait too.
+/// Capacity of the I/O task's command queue. Callers wait when it is full.
 const COMMANDS_MAX: usize = 256;
 
-/// What a broker is told of itself.
+/// A broker's startup settings.
 #[derive(Debug, Clone)]
 pub struct NodeConfig {
-    /// Its id (`node.id`).
+    /// The broker ID (`node.id`).
     pub broker_id: BrokerId,
-    /// What clients are told (`advertised.listeners`).
+    /// The addresses advertised to clients (`advertised.listeners`).
     pub listeners: Vec<Listener>,
     /// Version of the software.
     pub version: String,
-    /// The fewest shards of the embedded store, at least 1. There are never fewer than before.
+    /// Minimum number of shards in the embedded store, at least 1. The count never decreases.
     pub shards: u32,
-    /// Levels of features that a cluster begins with. What it has finalized wins.
+    /// Initial feature levels. Levels that the cluster has already finalized take precedence.
     pub features: Levels,
-    /// Whether who owns what is decided elsewhere: the assignment on the volume is kept as it is,
-    /// and followed at every heartbeat, and topics are not changed here. Without an assignment the
-    /// broker writes the first, as a lone one.
+    /// Whether the assignment is managed externally. If so, the broker rereads it at every
+    /// heartbeat, never modifies it, and rejects topic changes. If no assignment exists yet, the
+    /// broker writes the first one as a single broker would.
     pub assigned: bool,
 }
 
-/// Whether this process still owns what it owned.
+/// Whether this process is running, fenced or stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NodeStatus {
-    /// It serves.
+    /// The process is serving requests.
     Running,
-    /// A later process has taken over: nothing that this one writes takes effect.
+    /// A newer process has taken over, so this one's writes no longer take effect.
     Fenced,
-    /// It was stopped.
+    /// The process was shut down.
     Stopped,
 }
 
 /// A topic to be created.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NewTopic {
-    /// Its name.
+    /// The topic name.
     pub name: String,
     /// Number of partitions, 1 to [`TOPIC_PARTITIONS_MAX`].
     pub partitions: u32,
-    /// Configs under their Kafka names, checked by the caller.
+    /// Configs under their Kafka names, validated by the caller.
     pub configs: BTreeMap<String, String>,
 }
 
-/// A broker that has started. When every handle is dropped without [`ClusterNode::stop`], the
-/// process leaves the volume as a crash would.
+/// Handle to a running broker. Dropping every handle without calling [`ClusterNode::stop`] leaves
+/// the volume in the same state as a crash.
 #[derive(Debug, Clone)]
 pub struct ClusterNode {
     broker: BrokerId,
@@ -145,10 +147,10 @@ pub struct ClusterNode {
 }
 
 impl ClusterNode {
-    /// Starts a broker that has a volume to itself: see the errors for what it refuses.
+    /// Starts a single broker that does not share its volume. [`StartError`] lists the failures.
     ///
-    /// Takes up to two seconds when the broker's registration comes from a process that can't be
-    /// seen from this host.
+    /// Takes up to two seconds if the existing registration belongs to a process that this host
+    /// cannot see.
     pub async fn start(
         env: Env,
         volume: Arc<dyn Volume>,
@@ -172,8 +174,8 @@ impl ClusterNode {
         Self::join(env, volume, (host, identity), config, new_cluster_id, None).await
     }
 
-    /// As [`ClusterNode::start_with_id`]. With a `membership` the broker joins those that run on
-    /// the volume, and others may join it. Returns when the controller has admitted it.
+    /// Like [`ClusterNode::start_with_id`], but with a `membership` the broker forms a cluster with
+    /// the others on the volume. Returns once it is the controller or has been admitted by it.
     pub async fn join(
         env: Env,
         volume: Arc<dyn Volume>,
@@ -203,34 +205,34 @@ impl ClusterNode {
         self.broker
     }
 
-    /// The number of this process among those of its broker, from 1.
+    /// The instance number: starts at 1 and increases each time this broker ID starts.
     pub fn instance(&self) -> u64 {
         self.instance
     }
 
-    /// Topics and assignment as they are now.
+    /// The current snapshot of topics and assignment.
     pub fn view(&self) -> Arc<ClusterView> {
         self.view.borrow().clone()
     }
 
-    /// Follows [`ClusterNode::view`].
+    /// Subscribes to changes of [`ClusterNode::view`].
     pub fn watch_view(&self) -> watch::Receiver<Arc<ClusterView>> {
         self.view.clone()
     }
 
-    /// Follows whether this process still owns what it owned.
+    /// Subscribes to changes of the [`NodeStatus`].
     pub fn status(&self) -> watch::Receiver<NodeStatus> {
         self.standing.status.subscribe()
     }
 
-    /// Why writes of the heartbeat, the assignment or coordinator state fail; `None` while they
-    /// succeed, and when the volume is full.
+    /// Why writes of the heartbeat, the assignment or coordinator state are failing. `None` if they
+    /// succeed or if the cause is a full volume.
     pub fn refused(&self) -> Option<String> {
         let state = || self.block_file.files.failed_write();
         self.standing.failure().or_else(state)
     }
 
-    /// The epoch by which this broker owns a shard, to open it with; `None` when it does not.
+    /// The owner epoch with which to open a shard; `None` if this broker does not own it.
     pub fn shard_owner(&self, shard: ShardId) -> Option<OwnerEpoch> {
         let owner = self.view.borrow().assignment.shard(shard)?;
         (owner.broker == self.broker).then_some(OwnerEpoch {
@@ -268,18 +270,18 @@ impl ClusterNode {
         own.map(|(slot, owner)| (slot, epoch(owner))).collect()
     }
 
-    /// The epoch by which this broker leads a log; `None` when it does not.
+    /// The partition's leader epoch; `None` if this broker is not its leader.
     pub fn leads(&self, log: LogId) -> Option<LeaderEpoch> {
         let owner = self.view.borrow().leader(log)?;
         (owner.broker == self.broker).then(|| owner.leader_epoch())
     }
 
-    /// Files that were found damaged.
+    /// The corrupt files found so far.
     pub fn damage(&self) -> Vec<Damage> {
         self.damage.list()
     }
 
-    /// Reports a file that the store found damaged; one of JSON gets a copy in quarantine.
+    /// Reports a corrupt file found by the store. A JSON file is also copied to quarantine.
     pub async fn report_damage(&self, path: &str, why: &str) {
         let (path, why) = (path.to_owned(), why.to_owned());
         if self
@@ -291,7 +293,7 @@ impl ClusterNode {
         }
     }
 
-    /// The producer-id blocks of this broker.
+    /// The file in which this broker reserves blocks of producer IDs.
     pub fn block_file(&self) -> VolumeBlockFile {
         self.block_file.clone()
     }
@@ -311,18 +313,18 @@ impl ClusterNode {
         self.queue_files.clone()
     }
 
-    /// The volume, for files that nobody owns. Its futures are awaited in io tasks only.
+    /// The volume, for files outside any area. Await its futures only in I/O tasks.
     pub fn volume(&self) -> Arc<dyn Volume> {
         self.volume.clone()
     }
 
-    /// The fences on the volume.
+    /// The producer fence files on the volume.
     pub fn fence_files(&self) -> Arc<VolumeFenceFiles> {
         self.fence_files.clone()
     }
 
-    /// Creates a topic; durable and visible in [`ClusterNode::view`] when it returns. Of concurrent
-    /// creations of one name, one succeeds. After `Unavailable` it may exist or not.
+    /// Creates a topic, which is durable and visible in [`ClusterNode::view`] on success. Only one
+    /// of several concurrent calls for a name succeeds. After `Unavailable` the outcome is unknown.
     pub async fn create_topic(&self, new: NewTopic) -> Result<Arc<Topic>, TopicError> {
         self.change(TopicChange::Create(new)).await
     }
@@ -332,22 +334,22 @@ impl ClusterNode {
         asked.unwrap_or(Err(TopicError::Stopped))
     }
 
-    /// Whether a topic of this name and size could be created, without creating it: what
-    /// [`ClusterNode::create_topic`] would answer as things are now.
+    /// Validates a [`ClusterNode::create_topic`] call against the current view, without creating
+    /// the topic.
     pub fn check_topic(&self, name: &str, partitions: u32) -> Result<(), TopicError> {
         topic_limits::check_new(&self.view().topics, name, partitions)
     }
 
-    /// Deletes a topic; durable and gone from [`ClusterNode::view`] when it returns. After
-    /// `Unavailable` it may be gone or not.
+    /// Deletes a topic. On success the deletion is durable and visible in [`ClusterNode::view`].
+    /// After `Unavailable` the outcome is unknown.
     pub async fn delete_topic(&self, id: Uuid) -> Result<(), TopicError> {
         let asked = self.ask(|reply| Command::Delete(id, reply)).await;
         asked.unwrap_or(Err(TopicError::Stopped))
     }
 
-    /// Replaces all configs of a topic, which the caller has checked; durable and visible in
-    /// [`ClusterNode::view`] when it returns. After `Unavailable` either the old or the new ones
-    /// hold.
+    /// Replaces all configs of a topic; the caller validates them. On success they are durable and
+    /// visible in [`ClusterNode::view`]. After `Unavailable` either the old or the new configs
+    /// apply.
     pub async fn alter_topic_configs(
         &self,
         id: Uuid,
@@ -356,29 +358,28 @@ impl ClusterNode {
         self.change(TopicChange::AlterConfigs(id, configs)).await
     }
 
-    /// Gives a topic more partitions, `total` in all; durable and visible in
-    /// [`ClusterNode::view`] when it returns. After `Unavailable` they may be there or not.
+    /// Increases a topic's partition count to `total`. On success the partitions are durable and
+    /// visible in [`ClusterNode::view`]. After `Unavailable` the outcome is unknown.
     pub async fn add_partitions(&self, id: Uuid, total: u32) -> Result<Arc<Topic>, TopicError> {
         self.change(TopicChange::AddPartitions(id, total)).await
     }
 
-    /// Whether a topic could have `total` partitions: what [`ClusterNode::add_partitions`] would
-    /// answer as things are now.
+    /// Validates a [`ClusterNode::add_partitions`] call against the current view, without changing
+    /// the topic.
     pub fn check_more_partitions(&self, id: Uuid, total: u32) -> Result<(), TopicError> {
         topic_limits::check_more(&self.view().topics, id, total)
     }
 
-    /// Finalizes levels of features, which the caller has checked; durable and visible in
-    /// [`ClusterNode::view`] when it returns. After `Unavailable` either the old or the new ones
-    /// hold.
+    /// Finalizes feature levels; the caller validates them. On success they are durable and visible
+    /// in [`ClusterNode::view`]. After `Unavailable` either the old or the new levels apply.
     pub async fn finalize(&self, levels: Levels) -> Result<(), NodeError> {
         let asked = self.ask(|reply| Command::Finalize(levels, reply)).await;
         asked.unwrap_or(Err(NodeError::Stopped))
     }
 
-    /// Replaces the configs of a broker, by its number, or under the empty name those of every
-    /// broker, which the caller has checked; durable and visible in [`ClusterNode::view`] when it
-    /// returns. After `Unavailable` either the old or the new ones hold.
+    /// Replaces the dynamic configs of the broker with ID `broker`, or the cluster-wide defaults if
+    /// it is empty; the caller validates them. On success they are durable and visible in
+    /// [`ClusterNode::view`]. After `Unavailable` either the old or the new configs apply.
     pub async fn alter_broker_configs(
         &self,
         broker: String,
@@ -388,8 +389,8 @@ impl ClusterNode {
         asked.await.unwrap_or(Err(NodeError::Stopped))
     }
 
-    /// Reads what the leader of a partition left. The shard must have been opened before, if the
-    /// store keeps files.
+    /// Reads a partition's manifest and snapshots. If the store keeps files, the shard must already
+    /// be open.
     pub async fn read_partition(&self, log: LogId) -> Result<PartitionContent, NodeError> {
         let asked = self.ask(|reply| Command::ReadPartition(log, reply)).await;
         asked.unwrap_or(Err(NodeError::Stopped))
@@ -408,14 +409,13 @@ impl ClusterNode {
         asked.unwrap_or(Err(NodeError::Stopped))
     }
 
-    /// Gives up what this broker owns and ends the io task. To be called when nothing writes any
-    /// more.
+    /// Releases this broker's areas and ends the I/O task. Call it after all writers have stopped.
     pub async fn stop(&self) -> Result<(), NodeError> {
         let asked = self.ask(Command::Stop).await;
         asked.unwrap_or(Err(NodeError::Stopped))
     }
 
-    /// Asks the io task; `None` when it has ended.
+    /// Sends a command to the I/O task and waits for the result; `None` if the task has ended.
     async fn ask<T>(&self, command: impl FnOnce(Reply<T>) -> Command) -> Option<T> {
         let (reply, answer) = oneshot::channel();
         self.commands.send(command(reply)).await.ok()?;
@@ -423,7 +423,7 @@ impl ClusterNode {
     }
 }
 
-/// The io task: starts, hands out the handle, serves.
+/// The I/O task: starts the broker, sends the handle to `started`, then processes commands.
 async fn serve(ports: Ports, started: oneshot::Sender<Result<ClusterNode, StartError>>) {
     let damage = Arc::new(DamageLog::default());
     let booted = match boot::boot(ports, damage.clone()).await {

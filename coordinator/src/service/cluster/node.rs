@@ -1,5 +1,5 @@
-//! The io task of a broker: the controller's work while it has that role, and the files of its
-//! partitions, one thing at a time.
+//! The broker's main I/O task. It runs the controller while this broker has that role, and reads
+//! and writes partition files, one operation at a time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,10 +24,10 @@ use crate::volume::format::Health;
 /// Commands that may share one write of the assignment.
 const BATCH_MAX: usize = 64;
 
-/// Where an answer goes. Nobody may wait for it any more.
+/// The channel for a command's result. The caller may have stopped waiting.
 pub(super) type Reply<T> = oneshot::Sender<T>;
 
-/// What the io task is asked for.
+/// A request to the I/O task.
 #[derive(Debug)]
 pub(super) enum Command {
     Topic(TopicChange, Reply<Result<Arc<Topic>, TopicError>>),
@@ -42,7 +42,7 @@ pub(super) enum Command {
     Stop(Reply<Result<(), NodeError>>),
 }
 
-/// A change that leaves a topic.
+/// A topic change that returns the resulting topic.
 #[derive(Debug)]
 pub(super) enum TopicChange {
     Create(NewTopic),
@@ -50,7 +50,7 @@ pub(super) enum TopicChange {
     AddPartitions(Uuid, u32),
 }
 
-/// A change whose answer waits for the assignment: what it changes is shown with that.
+/// A change whose response is held until the assignment is written, which makes it visible.
 #[derive(Debug)]
 enum Pending {
     Changed(
@@ -61,7 +61,7 @@ enum Pending {
     OfCluster(Result<(), NodeError>, Reply<Result<(), NodeError>>),
 }
 
-/// The io task.
+/// The state of the I/O task.
 #[derive(Debug)]
 pub(super) struct Node {
     shared: Shared,
@@ -133,7 +133,7 @@ impl Node {
         }
     }
 
-    /// Serves until it is stopped or nobody can ask any more.
+    /// Processes commands until the node is stopped or every handle is dropped.
     pub(super) async fn run(mut self, mut commands: mpsc::Receiver<Command>) {
         let clock = self.shared.files.clock.clone();
         let interval = self.shared.ports.heartbeat_interval();
@@ -170,7 +170,7 @@ impl Node {
         }
     }
 
-    /// Passes the members on to the controller, or claims that role when the watcher says so.
+    /// Passes the members on to the controller, or claims that role when the watcher requests it.
     async fn follow_roster(&mut self) -> Result<(), StartError> {
         let roster = self.roster.borrow_and_update().clone();
         if let Some(controller) = &mut self.controller {
@@ -205,8 +205,7 @@ impl Node {
         }
     }
 
-    /// Once per heartbeat: notices a later controller, finishes what a failure left undone, and
-    /// balances the brokers.
+    /// Runs once per heartbeat: detects a newer controller, resolves failed writes, and rebalances.
     async fn tick(&mut self) {
         let Some(controller) = &mut self.controller else {
             return;
@@ -226,8 +225,8 @@ impl Node {
         }
     }
 
-    /// Takes commands as long as there are some, and writes the assignment once for all of them.
-    /// Whether the node has stopped.
+    /// Applies up to [`BATCH_MAX`] queued commands and writes the assignment once for all of them.
+    /// Returns whether the node has stopped.
     async fn batch(&mut self, first: Command, commands: &mut mpsc::Receiver<Command>) -> bool {
         if let Some(controller) = &mut self.controller {
             controller.settle_all().await;
@@ -264,7 +263,7 @@ impl Node {
         false
     }
 
-    /// Carries out one command. A change of the cluster is returned, to be answered after commit.
+    /// Executes one command. A cluster change is returned, so its response can follow the commit.
     async fn apply(&mut self, command: Command) -> Option<Pending> {
         let (files, view) = (&self.shared.files, self.shared.view.borrow().clone());
         let controller = self.controller.as_mut();
@@ -336,7 +335,7 @@ impl Node {
         self.commit().await
     }
 
-    /// Writes the assignment if it is behind, then shows readers what it says.
+    /// Writes the assignment if it is out of date, then publishes the new view.
     async fn commit(&mut self) -> Result<(), OwnedError> {
         let Some(controller) = &mut self.controller else {
             return Ok(());
@@ -351,15 +350,15 @@ impl Node {
         outcome.map(|_| ())
     }
 
-    /// Shows readers what the controller knows.
+    /// Publishes the controller's view to readers.
     fn show(&self) {
         if let Some(view) = self.controller.as_ref().and_then(Controller::view) {
             standing::show(&self.shared.view, view);
         }
     }
 
-    /// Another process is the controller. This one follows it, unless it cannot share the volume or
-    /// has been replaced.
+    /// Steps down after another process has become the controller. This process becomes a follower,
+    /// or is fenced if it cannot share the volume or has been replaced.
     async fn deposed(&mut self) {
         let standing = &self.shared.standing;
         if self.shared.ports.sharing().is_none() {
@@ -377,7 +376,7 @@ impl Node {
         }
     }
 
-    /// Gives up what this broker owns, so that the next process starts at once.
+    /// Releases this broker's areas, so that its next process can start without waiting.
     pub(super) async fn stop(&mut self) -> Result<(), OwnedError> {
         let given_up = self.announce(Health::Dead).await;
         let (reply, stopped) = oneshot::channel();
@@ -404,7 +403,7 @@ impl Pending {
         )
     }
 
-    /// Answers, given what became of the assignment.
+    /// Sends the response, given the result of the assignment write.
     fn conclude(self, committed: &Result<(), OwnedError>) {
         let of_topic = committed.as_ref().map_err(behind).copied();
         match self {
@@ -422,7 +421,7 @@ impl Pending {
     }
 }
 
-/// A topic change that took effect while the assignment did not follow.
+/// The error for a topic change that was applied although the assignment write failed.
 fn behind(error: &OwnedError) -> TopicError {
     match error {
         OwnedError::Stale => TopicError::NotController,

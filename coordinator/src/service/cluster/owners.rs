@@ -1,4 +1,4 @@
-//! The io task that reads who owns an area. It does nothing else, so no write can delay it.
+//! The I/O task that reads the owner of an area. It does nothing else, so no write can delay it.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +38,7 @@ impl Owners {
         Self(requests)
     }
 
-    /// The owner, by a read that begins after this call.
+    /// Returns the area's owner, from a read that begins after this call (`INV-V2`).
     pub(super) async fn read(&self, area: Area) -> Result<Option<PresentOwner>, NodeError> {
         let (reply, found) = oneshot::channel();
         self.0.send((area, reply)).map_err(|_| NodeError::Stopped)?;

@@ -1,7 +1,7 @@
-//! Which broker owns what: the controller's rule, as a pure function from the assignment before.
+//! Computes the next assignment from the previous one, as a pure function.
 //!
-//! Slots and shards are placed by [`balance`], and a partition is led by the owner of its shard.
-//! Every change of an owner raises the epoch by one; no epoch is ever lowered.
+//! [`balance`] places slots and shards, and the owner of a shard leads its partitions. Every change
+//! of owner increments the epoch, and no epoch ever decreases.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ const FIRST_LEADER_EPOCH: u32 = 0;
 /// Shards per live broker of a cluster, so that the load of a dead broker can be divided.
 const SHARDS_PER_BROKER: usize = 4;
 
-/// What the next assignment is made of.
+/// The inputs of the next assignment.
 #[derive(Debug)]
 pub(super) struct Inputs<'a> {
     /// The controller.
@@ -32,7 +32,7 @@ pub(super) struct Inputs<'a> {
     pub(super) members: &'a [Member],
     /// Whether the volume is shared.
     pub(super) is_shared: bool,
-    /// Whether to even out the load: all slots, and one shard.
+    /// Whether to rebalance, which may move any number of slots but only one shard.
     pub(super) balance: bool,
     /// The controller's epoch; higher than every earlier one.
     pub(super) controller_epoch: u64,
@@ -81,7 +81,7 @@ pub(super) fn next(old: Option<&AssignmentFile>, inputs: &Inputs<'_>) -> Assignm
     }
 }
 
-/// Shards that are needed: also those of topics that were created when there were more.
+/// The number of shards needed, including any that existing topics still use.
 fn shard_count(inputs: &Inputs<'_>) -> u32 {
     let used = inputs.topics.iter().flat_map(|topic| &topic.shards);
     let used = used.map(|shard| shard.0.saturating_add(1)).max();
@@ -122,7 +122,8 @@ fn brokers(old: &[BrokerEntry], inputs: &Inputs<'_>, at: &str) -> Vec<BrokerEntr
     brokers.into_values().collect()
 }
 
-/// When no broker is alive, the last owner stays on record, and a new area goes to `controller`.
+/// Builds the entries for `owners`. If no broker is alive, an area keeps its last owner and a new
+/// area goes to `controller`.
 fn next_slots(
     old: &[SlotEntry],
     owners: &[Option<BrokerId>],
@@ -146,7 +147,7 @@ fn next_slots(
     (0..).zip(owners).map(slot).collect()
 }
 
-/// The owner with its epoch: kept when the owner stays, raised when it changes.
+/// Returns the owner and its epoch, which is incremented if the owner changes.
 fn raise(before: Option<(BrokerId, u32)>, owner: BrokerId, first: u32) -> (BrokerId, u32) {
     match before {
         None => (owner, first),
@@ -187,7 +188,7 @@ fn partitions(
         let numbered = (0..).zip(&topic.shards);
         entries.extend(numbered.filter_map(|(n, shard)| entry(&topic.name, n, *shard)));
     }
-    // Nothing is known of a damaged topic: what was assigned stays until it is repaired.
+    // A corrupt topic's partitions are unknown, so keep its entries until it is repaired.
     let damaged = old
         .iter()
         .filter(|old| inputs.topics.is_damaged(&old.topic));

@@ -1,6 +1,6 @@
-//! Makes a volume agree with a store on a server, after either was lost or has gone back in time.
+//! Reconciles a volume with a remote store after either was lost or restored to an earlier state.
 //!
-//! The store cannot be changed back, so its contents take precedence. Every step may be repeated.
+//! The store cannot be rolled back, so its contents take precedence. Every step can be repeated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -29,8 +29,8 @@ use crate::volume::format::{
 };
 use crate::volume::layout::Place;
 
-/// Producer ids that are skipped after the highest one in the store. Running producers may hold ids
-/// of which it has no batch.
+/// How many producer IDs to skip after the highest one in the store. Running producers may hold IDs
+/// for which the store has no batch.
 const ID_MARGIN: i64 = 1 << 30;
 
 type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
@@ -43,7 +43,7 @@ struct StoredLog {
     end: i64,
 }
 
-/// What [`recover`] must know of a store.
+/// The facts about a store that [`recover`] needs.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct StoreContents {
@@ -133,7 +133,7 @@ impl StoreContents {
     }
 }
 
-/// A topic without partitions yet. Its configs are unknown, so it deletes nothing.
+/// A recovered topic, still without partitions. Its configs are unknown, so retention is off.
 fn adopted(topics: &TopicIndex, id: Uuid, name: &str) -> Topic {
     let name = match topic_limits::check_new(topics, name, 1) {
         Ok(()) => name.to_owned(),
@@ -153,7 +153,7 @@ fn adopted(topics: &TopicIndex, id: Uuid, name: &str) -> Topic {
     }
 }
 
-/// What [`recover`] found or changed.
+/// One finding or change made by [`recover`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Recovered {
@@ -204,7 +204,7 @@ pub async fn recover(
 struct Recovery<'a> {
     files: Files,
     owned: OwnedFiles,
-    /// Those that the volume had.
+    /// The topics that the volume had before recovery.
     topics: Arc<TopicIndex>,
     store: &'a StoreContents,
     report: Vec<Recovered>,
@@ -327,7 +327,7 @@ impl Recovery<'_> {
         Ok(())
     }
 
-    /// Moves committed and staged offsets that lie after the end of their log back to it.
+    /// Resets committed and staged offsets that are past the log end offset to that offset.
     fn rewind(&self, file: &mut GroupOffsetsFile) -> Vec<String> {
         let end_of = |key: &str| {
             let (name, partition) = key.rsplit_once('/')?;

@@ -1,8 +1,7 @@
-//! Who this process is among its brokers: the check for a double start, the registration and the
-//! heartbeat.
+//! Broker registration and heartbeat, and the startup check for a duplicate broker ID.
 //!
-//! None of it is needed for safety, which rests on owner epochs alone. It spares people a broker
-//! that fences another one by mistake.
+//! Safety does not depend on any of this, only on owner epochs. The check keeps an operator from
+//! accidentally starting a broker that fences a running one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,20 +23,20 @@ use super::watcher::HEARTBEAT;
 use crate::volume::format::{self, Extra, Format, FormatError, MemberInfo, Registration};
 use crate::volume::layout::{self, Place};
 
-/// How often a heartbeat is read while it is watched.
+/// How often startup polls a registration while it waits for a heartbeat.
 const WATCH_STEP: Duration = Duration::from_millis(100);
 
 /// The field of a registration with [`Host::pid_namespace`].
 const PID_NAMESPACE: &str = "pidNamespace";
 
-/// What a registration of an earlier process means for a start.
+/// Whether the process that wrote a registration is still running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Verdict {
-    /// That process has ended.
+    /// The process has ended.
     Gone,
-    /// It runs.
+    /// The process is running.
     Runs,
-    /// It can't be seen from here: watch its heartbeat.
+    /// The process is not visible from this host, so its heartbeat must be watched.
     Watch,
 }
 
@@ -47,7 +46,7 @@ fn judge(found: &Registration, host: &dyn Host) -> Verdict {
     }
     let boot_id = host.boot_id();
     let here = !boot_id.is_empty() && found.boot_id == boot_id && found.host == host.name();
-    // Brokers of one process, as in tests, can't be told apart by the process.
+    // Brokers that share a process, as in tests, cannot be distinguished by process ID.
     let own = found.pid == host.pid() && found.start_time == host.start_time();
     // Containers may share host name and boot id without seeing each other's processes.
     let namespace = found.extra.get(PID_NAMESPACE).and_then(Value::as_str);
@@ -60,10 +59,10 @@ fn judge(found: &Registration, host: &dyn Host) -> Verdict {
     }
 }
 
-/// A registration file as it was found: parsed, or its damaged bytes.
+/// A parsed registration, or the raw bytes of a corrupt one.
 type Found = Result<Registration, Bytes>;
 
-/// What the registrations on the volume mean for a broker that may start.
+/// The result of scanning the registrations at startup.
 #[derive(Debug, Default)]
 pub(super) struct Survey {
     /// The highest heartbeat counter of this broker's earlier processes.
@@ -72,7 +71,7 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    /// Records a running broker, or rejects the start because of it.
+    /// Records a running broker, or fails startup if it conflicts with this one.
     fn runs(&mut self, ports: &Ports, found: Registration) -> Result<(), StartError> {
         let (broker, host, pid) = (found.id, found.host.clone(), found.pid);
         if broker == ports.config.broker_id {
@@ -90,8 +89,8 @@ impl Survey {
     }
 }
 
-/// Finds out which brokers run. Fails if this one does, or one that it cannot join. A process that
-/// cannot be seen from this host is watched for two of its heartbeats.
+/// Finds the running brokers. Fails if one has this broker's ID or is incompatible with it. A
+/// process that is not visible from this host is watched for two of its heartbeat intervals.
 pub(super) async fn survey(files: &Files, ports: &Ports) -> Result<Survey, StartError> {
     let before = read_all(files).await?;
     let mut survey = Survey {
@@ -157,7 +156,7 @@ fn counter_of(found: Option<&Found>) -> u64 {
         .map_or(0, |registration| registration.counter)
 }
 
-/// The brokers that a listing of their directory names.
+/// The broker IDs in a listing of the registration directory.
 pub(super) fn ids(listed: &[DirEntry]) -> impl Iterator<Item = BrokerId> {
     let place = |entry: &DirEntry| Place::parse(&layout::brokers_dir().join(&entry.name));
     listed.iter().filter_map(move |entry| match place(entry) {
@@ -177,8 +176,8 @@ pub(super) async fn read_all(files: &Files) -> Result<BTreeMap<BrokerId, Found>,
     Ok(all)
 }
 
-/// Reads a registration without owning it. Damage is no reason not to start: the file is made anew
-/// and says nothing that is needed.
+/// Reads a registration without a claim. Corruption does not prevent startup, because the file
+/// holds no essential state and its broker rewrites it.
 pub(super) async fn read_one(files: &Files, id: BrokerId) -> Result<Option<Found>, VolumeError> {
     let path = Place::Broker(id).path();
     let bytes = match files.volume.read(&path, Registration::LEN_MAX).await {
@@ -198,7 +197,7 @@ pub(super) async fn register(
 ) -> Result<Heartbeat, StartError> {
     let (host, config) = (&ports.host, &ports.config);
     let path = Place::Broker(config.broker_id).path();
-    // Read for its unknown fields; a damaged one is copied and reported here.
+    // Preserve unknown fields. This read also quarantines and reports a corrupt file.
     let old: Option<Registration> = match files.read(claim, &path).await {
         Ok(old) => old,
         Err(OwnedError::Damaged { .. }) => None,
@@ -232,8 +231,8 @@ pub(super) async fn register(
     })
 }
 
-/// The body, with blanks in the place of the digits that the counter may still get: overwritten in
-/// place, it always has the same length.
+/// Encodes the registration, padded with spaces for the counter's maximum width, so that
+/// overwriting it in place never changes its length.
 fn padded(registration: &Registration) -> Result<Bytes, OwnedError> {
     const DIGITS_MAX: usize = 20;
     let body = format::encode(registration).map_err(|error| damaged(registration, &error))?;
@@ -264,7 +263,7 @@ impl Heartbeat {
         &self.registration
     }
 
-    /// Changes what the next heartbeat tells the other brokers.
+    /// Changes the member info that the next heartbeat publishes.
     pub(super) fn edit(&mut self, edit: impl FnOnce(&mut MemberInfo)) {
         if let Some(mut member) = self.registration.member() {
             edit(&mut member);
@@ -315,7 +314,7 @@ impl Heartbeat {
         wrote.map(|()| found).map_err(OwnedError::MaybeApplied)
     }
 
-    /// The final write: this process has ended cleanly, so that the next one need not watch.
+    /// Records a clean shutdown, so that the next process need not wait for a heartbeat.
     pub(super) async fn stopped(&mut self) -> Result<(), OwnedError> {
         self.registration.stopped = true;
         let path = Place::Broker(self.registration.id).path();

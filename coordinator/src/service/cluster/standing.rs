@@ -1,4 +1,4 @@
-//! How this process stands in its cluster. The node's tasks write it, and its handles read it.
+//! This process's status in the cluster. The node's tasks write it, and its handles read it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use super::{ClusterView, NodeStatus, Secret, SecurityView};
 
-/// The lease of a broker that has no cluster to lose touch with.
+/// The lease of a single broker, which never expires.
 const UNLIMITED: u64 = u64::MAX;
 
 /// Which task writes to the volume.
@@ -66,7 +66,7 @@ impl Standing {
     /// Records that another process has replaced this one.
     pub(super) fn fence(&self) {
         if self.status.send_replace(NodeStatus::Fenced) == NodeStatus::Running {
-            // Whoever ends the process logs that as an error.
+            // Only a warning: the code that ends the process logs the error.
             tracing::warn!("another broker process has taken over; this process is fenced");
         }
     }
@@ -84,7 +84,7 @@ impl Standing {
         until == UNLIMITED || millis(self.clock.monotonic()) < until
     }
 
-    /// `None` means without a limit.
+    /// Sets how long the view counts as current; `None` means indefinitely.
     pub(super) fn set_lease(&self, until: Option<Duration>) {
         let until = until.map_or(UNLIMITED, millis);
         self.lease_ms.store(until, Ordering::Relaxed);
@@ -143,7 +143,7 @@ pub(super) fn is_full(error: &OwnedError) -> bool {
     )
 }
 
-/// Shows `view` to readers, unless they already have it or a newer one.
+/// Publishes `view` to readers, unless they already have it or a newer one.
 pub(super) fn show(shown: &watch::Sender<Arc<ClusterView>>, view: ClusterView) {
     shown.send_if_modified(|shown| {
         let is_newer = view.assignment.age() > shown.assignment.age();

@@ -16,11 +16,11 @@ pub(super) struct TopicDirs {
     /// Topics whose directory is their name.
     plain: BTreeSet<String>,
     suffixed: Suffixed,
-    /// Every name below the root, in lower case.
+    /// Every name in the volume's root directory, in lower case.
     taken: BTreeSet<String>,
 }
 
-/// The directories that are not the name of their topic. Clones share them.
+/// The directories whose name has a `+N` suffix, by topic name. Clones share the map.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Suffixed(Arc<BTreeMap<String, String>>);
 
@@ -41,7 +41,7 @@ pub(super) fn topic_of(dir: &str) -> Option<&str> {
 }
 
 impl TopicDirs {
-    /// Records a name below the root: the directory of `topic`, or anything else.
+    /// Records an entry of the root directory. `topic` is `None` unless it is a topic's directory.
     pub(super) fn found(&mut self, name: &str, topic: Option<&str>) {
         self.taken.insert(name.to_ascii_lowercase());
         match topic {

@@ -1,4 +1,4 @@
-//! Whether a topic may be created or changed, judged from the topics that exist.
+//! Validates topic creation and changes against the existing topics and the cluster's limits.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::topic_name::{self, NameError};
 use super::view::TopicIndex;
 use super::{CONFIGS_LEN_MAX, PARTITIONS_MAX, TOPIC_PARTITIONS_MAX};
 
-/// Whether a topic of this name and size may join `topics`.
+/// Checks that a topic with this name and partition count can be added to `topics`.
 pub(super) fn check_new(
     topics: &TopicIndex,
     name: &str,
@@ -39,7 +39,7 @@ pub(super) fn check_new(
     check_partitions(topics.partitions(), partitions)
 }
 
-/// Whether a topic may have `total` partitions.
+/// Checks that a topic can grow to `total` partitions.
 pub(super) fn check_more(topics: &TopicIndex, id: Uuid, total: u32) -> Result<(), TopicError> {
     let topic = topics.by_id(id).ok_or(TopicError::UnknownId { id })?;
     let have = topic.partitions();
@@ -58,7 +58,7 @@ pub(super) fn check_configs(configs: &BTreeMap<String, String>) -> Result<(), To
     Ok(())
 }
 
-/// Whether a cluster that has `have` partitions takes a topic of `asked` more.
+/// Checks that a topic with `asked` partitions fits in a cluster that has `have` others.
 fn check_partitions(have: usize, asked: u32) -> Result<(), TopicError> {
     if !(1..=TOPIC_PARTITIONS_MAX).contains(&asked) {
         let max = TOPIC_PARTITIONS_MAX;

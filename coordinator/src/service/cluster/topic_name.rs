@@ -1,12 +1,12 @@
-//! Which names a topic may have: Kafka's rules (`org.apache.kafka.common.internals.Topic`).
+//! Topic name validation, following Kafka's rules (`org.apache.kafka.common.internals.Topic`).
 
 /// Kafka's internal topics. Their state is in files of the volume, so they cannot be created.
 pub(super) const INTERNAL: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
 
-/// Longest name, bytes: with a partition's suffix it still fits a file name.
+/// Maximum name length in bytes. With a partition suffix, the name still fits in a file name.
 const NAME_LEN_MAX: usize = 249;
 
-/// What is wrong with a name.
+/// Why a topic name is invalid.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
     /// It is empty.
@@ -18,17 +18,17 @@ pub enum NameError {
     /// It is too long.
     #[error("a topic name must be at most {NAME_LEN_MAX} characters long, but this one has {0}")]
     TooLong(usize),
-    /// It holds something else than ASCII letters, digits, `.`, `_` and `-`.
+    /// It contains a character other than ASCII letters, digits, `.`, `_` and `-`.
     #[error("topic name {0:?} may contain only ASCII letters, digits, '.', '_' and '-'")]
     IllegalCharacter(String),
-    /// It is the name of an internal topic of Kafka's.
+    /// It is the name of a Kafka internal topic.
     #[error(
         "topic name {0:?} is reserved for a Kafka internal topic, which Fencepost does not have"
     )]
     Reserved(String),
 }
 
-/// Checks a name.
+/// Validates a topic name.
 pub fn validate(name: &str) -> Result<(), NameError> {
     let legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
     if name.is_empty() {
@@ -44,7 +44,7 @@ pub fn validate(name: &str) -> Result<(), NameError> {
     }
 }
 
-/// What two colliding names have in common: metric names write `.` as `_`.
+/// Normalizes a name for collision checks. Metric names replace `.` with `_`.
 pub(super) fn folded(name: &str) -> String {
     name.replace('.', "_")
 }

@@ -1,4 +1,4 @@
-//! What readers see: immutable snapshots of topics and assignment, published together.
+//! Immutable snapshots of the topics and the assignment, published to readers together.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,12 +13,12 @@ use super::topic_name::folded;
 use crate::slot_hash::fnv1a32;
 use crate::volume::format::{AssignmentFile, BrokerEntry, Health, SlotEntry};
 
-/// A topic. Its identity is the id; a topic created under the same name later is another one.
+/// A topic, identified by its ID. A topic recreated under the same name is a different topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Topic {
     /// Topic id (KIP-516).
     pub id: Uuid,
-    /// Its name.
+    /// The topic name.
     pub name: Arc<str>,
     /// The shard of each partition, chosen at creation.
     pub shards: Vec<ShardId>,
@@ -43,7 +43,7 @@ impl Topic {
 pub struct TopicIndex {
     by_name: BTreeMap<Arc<str>, Arc<Topic>>,
     by_id: BTreeMap<Uuid, Arc<Topic>>,
-    /// Names by what those that collide have in common. On an older volume several may.
+    /// Names grouped by their normalized form. An older volume may have several per group.
     alike: BTreeMap<String, BTreeSet<Arc<str>>>,
     damaged: BTreeSet<String>,
     deleted: BTreeSet<Uuid>,
@@ -51,12 +51,12 @@ pub struct TopicIndex {
 }
 
 impl TopicIndex {
-    /// The topic of a name.
+    /// Looks up a topic by name.
     pub fn get(&self, name: &str) -> Option<&Arc<Topic>> {
         self.by_name.get(name)
     }
 
-    /// The topic of an id.
+    /// Looks up a topic by ID.
     pub fn by_id(&self, id: Uuid) -> Option<&Arc<Topic>> {
         self.by_id.get(&id)
     }
@@ -76,19 +76,19 @@ impl TopicIndex {
         self.by_name.is_empty()
     }
 
-    /// Whether a topic has this name but can't be served, because its files are damaged. Requests
-    /// for it are answered with a retriable error.
+    /// Whether a topic with this name exists but has corrupt files. Requests for it get a retriable
+    /// error.
     pub fn is_damaged(&self, name: &str) -> bool {
         self.damaged.contains(name)
     }
 
-    /// Names whose files are damaged.
+    /// The names of topics with corrupt files.
     pub fn damaged(&self) -> impl Iterator<Item = &str> {
         self.damaged.iter().map(String::as_str)
     }
 
-    /// Whether the topic of this id was deleted: only a tombstone proves it. An id that is neither
-    /// here nor deleted belongs to a topic whose files are damaged.
+    /// Whether a tombstone proves that this topic was deleted. An ID that is neither in the index
+    /// nor deleted belongs to a topic with corrupt files.
     pub fn is_deleted(&self, id: Uuid) -> bool {
         self.deleted.contains(&id)
     }
@@ -111,7 +111,7 @@ impl TopicIndex {
         counts
     }
 
-    /// The topic of this name, otherwise one whose name collides with it.
+    /// Returns this name if the topic exists, otherwise an existing name that collides with it.
     pub(super) fn alike(&self, name: &str) -> Option<&Arc<str>> {
         let names = self.alike.get(&folded(name))?;
         names.get(name).or_else(|| names.first())
@@ -153,12 +153,12 @@ impl TopicIndex {
     }
 }
 
-/// Who owns a partition, a slot or a shard.
+/// The owner of a partition, slot or shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ownership {
     /// The owner.
     pub broker: BrokerId,
-    /// Grows with every change of the owner.
+    /// Increases with every change of owner.
     pub epoch: u32,
 }
 
@@ -169,16 +169,17 @@ impl Ownership {
     }
 }
 
-/// Who owns what. Readers take the highest (controller epoch, version) and never go back.
+/// The owner of every partition, slot and shard. Readers only ever move to a higher (controller
+/// epoch, version).
 #[derive(Debug, Clone)]
 pub struct Assignment {
-    /// Grows with every controller.
+    /// Increases with every new controller.
     pub controller_epoch: u64,
-    /// Grows with every write.
+    /// Increases with every write.
     pub version: u64,
-    /// Who wrote it.
+    /// The broker that wrote this assignment.
     pub controller: BrokerId,
-    /// Every broker, dead ones too, by number.
+    /// Every broker, including dead ones, ordered by ID.
     pub brokers: Vec<BrokerEntry>,
     /// Transaction slots.
     pub txn_slots: Vec<Ownership>,
@@ -233,22 +234,22 @@ impl Assignment {
         })
     }
 
-    /// Who leads a partition, by name.
+    /// The leader of a partition, by topic name.
     pub fn leader(&self, topic: &str, partition: u32) -> Option<Ownership> {
         self.leaders.get(topic)?.get(&partition).copied()
     }
 
-    /// The group slot that a group is in, and who owns it.
+    /// A group's slot and that slot's owner.
     pub fn group_slot(&self, group: &str) -> Option<(u32, Ownership)> {
         slot_of(group, &self.group_slots)
     }
 
-    /// The slot that a transactional id is in, and who owns it.
+    /// A transactional ID's slot and that slot's owner.
     pub fn txn_slot(&self, id: &str) -> Option<(u32, Ownership)> {
         slot_of(id, &self.txn_slots)
     }
 
-    /// Who owns a shard.
+    /// The owner of a shard.
     pub fn shard(&self, shard: ShardId) -> Option<Ownership> {
         self.shards.get(usize::try_from(shard.0).ok()?).copied()
     }
@@ -267,23 +268,23 @@ fn ownerships(slots: &[SlotEntry]) -> Vec<Ownership> {
     slots.iter().map(owner).collect()
 }
 
-/// Topics and assignment of one moment.
+/// A consistent snapshot of the cluster's metadata.
 #[derive(Debug, Clone)]
 pub struct ClusterView {
     /// The cluster's id.
     pub cluster_id: Arc<str>,
     /// The features that are finalized.
     pub features: Arc<FinalizedFeatures>,
-    /// What was set of brokers while they ran.
+    /// Dynamic broker configs.
     pub broker_configs: Arc<BrokerConfigs>,
     /// The topics.
     pub topics: Arc<TopicIndex>,
-    /// Who owns what.
+    /// The owners of partitions, slots and shards.
     pub assignment: Arc<Assignment>,
 }
 
 impl ClusterView {
-    /// Stands in until the first assignment is known; no handle ever shows it.
+    /// A placeholder until the first assignment is known. No handle ever exposes it.
     pub(super) fn unassigned(own: BrokerId) -> Self {
         let assignment = Assignment {
             controller_epoch: 0,
@@ -305,7 +306,7 @@ impl ClusterView {
         }
     }
 
-    /// Who leads a log; `None` when its topic does not exist.
+    /// The leader of a partition; `None` if it does not exist.
     pub fn leader(&self, log: LogId) -> Option<Ownership> {
         let topic = self.topics.by_id(log.topic)?;
         self.assignment.leader(&topic.name, log.partition)

@@ -10,7 +10,7 @@ use crate::service::producer_ids::{BlockFile, BlockFileError};
 use crate::volume::format::IdBlockFile;
 use crate::volume::layout::Place;
 
-/// The producer-id blocks that this broker has reserved. Its futures are awaited in io tasks only.
+/// The producer ID blocks that this broker has reserved. Await its futures only in I/O tasks.
 #[derive(Debug, Clone)]
 pub struct VolumeBlockFile {
     pub(in crate::service::cluster) files: Files,
@@ -29,7 +29,7 @@ impl VolumeBlockFile {
     }
 
     async fn store(&self, next_block: i64) -> Result<(), OwnedError> {
-        // Read again for the fields that are not ours, and to refuse a damaged file.
+        // Reread to preserve unknown fields and to avoid overwriting a corrupt file (`INV-V1`).
         let old = self.load().await?;
         let path = Place::ProducerIds(self.files.broker).path();
         if next_block < old.next_block {

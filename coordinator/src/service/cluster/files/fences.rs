@@ -1,4 +1,4 @@
-//! `producer_fences/*.json` on the volume: the own one in the area of the broker.
+//! `producer_fences/*.json` on the volume. Each broker writes one file, in its own area.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,13 +17,13 @@ use crate::service::fences::{FenceFileError, FenceFiles};
 use crate::volume::format::{self, FencesFile, Format};
 use crate::volume::layout::{self, Place};
 
-/// The fences on the volume. Its futures are awaited in an io task only.
+/// The producer fence files of all brokers. Await its futures only in I/O tasks.
 #[derive(Debug)]
 pub struct VolumeFenceFiles {
     files: Files,
     claim: Arc<Claim>,
     view: watch::Receiver<Arc<ClusterView>>,
-    /// The bytes that were last found of another broker, and what last could be read of it.
+    /// For each other broker: the bytes last read, and the last content that parsed.
     seen: Mutex<BTreeMap<BrokerId, (Bytes, Arc<FencesFile>)>>,
 }
 
@@ -45,7 +45,8 @@ impl VolumeFenceFiles {
         Place::ProducerFences(self.files.broker).path()
     }
 
-    /// Who may have a file: a listing may be out of date, an open is not.
+    /// The other brokers that may have a file. Includes every broker in the assignment, because a
+    /// directory listing may be stale while opening a file is not.
     async fn brokers(&self) -> BTreeSet<BrokerId> {
         let view = self.view.borrow().clone();
         let listed = view.assignment.brokers.iter().map(|broker| broker.id);

@@ -1,20 +1,21 @@
-//! Which name the file of a group has, so that groups that differ only in case never share a file
-//! on a file system that ignores case.
+//! Chooses file names for groups, so that group IDs that differ only in case never share a file on
+//! a case-insensitive file system.
 //!
-//! The first of them gets its plain name, and the others a hashed one. A file keeps its name.
+//! The first such group gets the plain name, and the others get hashed names. Files are never
+//! renamed.
 
 use std::collections::BTreeSet;
 
 use crate::volume::layout::{self, OFFSETS_CASE_NAME};
 
-/// The names that are in use among the files of groups.
+/// The group file names in use.
 #[derive(Debug, Default)]
 pub(super) struct GroupNames {
-    /// Each in lower case, and as it is.
+    /// Pairs of (lowercase name, actual name).
     names: BTreeSet<(String, String)>,
-    /// The directory was listed. A later listing may be older than `names`.
+    /// Whether the directory has been listed. A later listing may be older than `names`.
     pub(super) listed: bool,
-    /// Slots that were claimed since the last listing: others may have changed their files.
+    /// Slots claimed since the last listing, whose files other brokers may have changed.
     pub(super) claimed: BTreeSet<u32>,
 }
 
@@ -35,7 +36,8 @@ impl GroupNames {
         self.names.retain(|(_, name)| keep(name));
     }
 
-    /// The number of the group's first name, which is in use from now on.
+    /// Reserves the group's initial file name, and returns its number: 0 for the plain name, or
+    /// [`OFFSETS_CASE_NAME`] for the hashed one.
     pub(super) fn choose(&mut self, group: &str) -> u32 {
         let key_of = |number| key(layout::offsets_path(group, number).file_name());
         let (plain, hashed) = (key_of(0), key_of(OFFSETS_CASE_NAME));

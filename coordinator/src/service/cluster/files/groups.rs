@@ -15,13 +15,13 @@ use crate::service::groups::{FoundGroup, GroupFileError, GroupFiles};
 use crate::volume::format::{GROUP_SLOTS, GroupOffsetsFile};
 use crate::volume::layout::{self, OffsetsName};
 
-/// The files of the groups that this broker coordinates. Its futures are awaited in io tasks only.
+/// The files of the groups that this broker coordinates. Await its futures only in I/O tasks.
 #[derive(Debug)]
 pub struct VolumeGroupFiles {
     files: Files,
     owned: OwnedFiles,
     instance: u64,
-    /// At most one a slot.
+    /// At most one claim per slot.
     claims: Mutex<BTreeMap<u32, Arc<Claim>>>,
     names: Mutex<GroupNames>,
 }
@@ -65,8 +65,8 @@ impl VolumeGroupFiles {
             .collect())
     }
 
-    /// The path of a group's file, and which of its names that is: the first one that no earlier
-    /// owner may still unlink.
+    /// Returns the path of a group's file and the number of that name. Skips *condemned* names,
+    /// which a previous owner may still unlink.
     async fn path_of(
         &self,
         claim: &Claim,
@@ -76,7 +76,7 @@ impl VolumeGroupFiles {
             let path = layout::offsets_path(group, number);
             claim.is_condemned(&path).await.map_err(file_error)
         };
-        // Either form of the first name may be the one that was condemned.
+        // The first name has a plain and a hashed form, and either may be condemned.
         if !is_condemned(0).await? && !is_condemned(layout::OFFSETS_CASE_NAME).await? {
             let first = self.names.lock().choose(group);
             return Ok((layout::offsets_path(group, first), 0));
@@ -189,7 +189,7 @@ impl GroupFiles for VolumeGroupFiles {
             let claim = self.claimed(slot)?;
             let (path, number) = self.path_of(&claim, group).await?;
             if number + 1 == layout::OFFSETS_NAMES {
-                // The group needs it.
+                // Never condemn the last name: the group would have none left.
                 return Ok(());
             }
             claim.remove(&path).await.map_err(file_error)?;

@@ -1,5 +1,5 @@
-//! The files that a node keeps on the volume, one module for each kind. [`Files`] is what they
-//! share: it reads and replaces a file, and quarantines and reports a corrupt one.
+//! The files that a node keeps on the volume, with one module per kind. They all use [`Files`] to
+//! read and replace files, and to quarantine and report corrupt ones.
 
 pub(super) mod block;
 pub(super) mod failure;
@@ -22,10 +22,10 @@ use store_adapter::volume::{DirEntry, Volume, VolumeError, VolumePath};
 use super::damage::{Damage, DamageLog, NoCopy, Quarantine};
 use crate::volume::format::{self, Format};
 
-/// Probes that are tried when others make and remove the same one.
+/// Retries for creating a probe file while other tasks create and remove the same one.
 const PROBE_TRIES: u32 = 8;
 
-/// Bytes of a JSON file of the store that are copied into quarantine.
+/// Maximum size of a store JSON file that is copied to quarantine, in bytes.
 const STORE_JSON_MAX: u64 = 8 << 20;
 
 /// The volume as the cluster service uses it.
@@ -38,8 +38,8 @@ pub(super) struct Files {
 }
 
 impl Files {
-    /// Reads an owned file; `None` if it was never written. What does not parse is copied to
-    /// quarantine, reported and `Damaged`.
+    /// Reads an owned file; `None` if it was never written. A file that fails to parse is copied to
+    /// quarantine, reported, and returned as `Damaged` (`INV-V1`).
     pub(super) async fn read<T: Format>(
         &self,
         claim: &Claim,
@@ -60,7 +60,7 @@ impl Files {
         }
     }
 
-    /// Reports a file whose content is wrong, with a copy of `bytes` in quarantine.
+    /// Reports a corrupt file and copies `bytes` to quarantine.
     pub(super) async fn damaged(
         &self,
         path: &VolumePath,
@@ -82,8 +82,8 @@ impl Files {
         OwnedError::Damaged { path, why }
     }
 
-    /// Reports a damaged file of the store, which is not of this crate. Its journals are large and
-    /// stay where they are: of its JSON files there is a copy in quarantine.
+    /// Reports a corrupt file that belongs to the log store. Only JSON files are copied to
+    /// quarantine, because journals are too large.
     pub(super) async fn damaged_in_store(&self, path: &str, why: String) {
         let root = VolumePath::root();
         let path = path.split('/').fold(root, |dir, name| dir.join(name));
@@ -98,7 +98,7 @@ impl Files {
         } else {
             None
         };
-        // The error is what the store said.
+        // The caller already has this error from the store.
         let _reported: OwnedError = self.damaged(&path, why, bytes).await;
     }
 
@@ -134,9 +134,10 @@ impl Files {
         claim.replace(path, encode(path, value)?).await
     }
 
-    /// The names in `dir`, believed also for what is not there: the listing follows an own create.
+    /// Lists `dir`, bypassing a network file system's cache by creating a probe file first. The
+    /// caller can therefore trust that an unlisted file does not exist.
     pub(super) async fn fresh_list(&self, dir: &VolumePath) -> Result<Vec<DirEntry>, VolumeError> {
-        // One name a broker: what a crash leaves is found and removed by the next probe.
+        // Each broker uses one fixed name, so the next probe removes a file left by a crash.
         let name = format!("~probe-{}", self.broker.name());
         let probe = dir.join(&name);
         let mut tries = 0;
@@ -153,7 +154,7 @@ impl Files {
         Ok(names)
     }
 
-    /// Unlinks a file that is not owned; one that is gone already is as good.
+    /// Removes a file without a claim. A missing file is not an error.
     pub(super) async fn remove_if_there(&self, path: &VolumePath) -> Result<(), VolumeError> {
         match self.volume.remove(path).await {
             Err(error) if !error.is_not_found() => Err(error),
@@ -162,7 +163,7 @@ impl Files {
     }
 }
 
-/// The bytes of the file at `path`, with their checksum.
+/// Encodes `value` for the file at `path` and appends the checksum.
 fn encode<T: Format>(path: &VolumePath, value: &T) -> Result<bytes::Bytes, OwnedError> {
     let invalid = |why| OwnedError::Damaged {
         path: path.to_string(),
@@ -170,7 +171,7 @@ fn encode<T: Format>(path: &VolumePath, value: &T) -> Result<bytes::Bytes, Owned
     };
     let bytes = with_sum(&format::encode(value).map_err(|error| invalid(error.to_string()))?);
     if bytes.len() as u64 > T::LEN_MAX {
-        // It could not be read again.
+        // Readers would reject a file of this size.
         return Err(invalid(format!("it would exceed {} bytes", T::LEN_MAX)));
     }
     Ok(bytes)

@@ -1,8 +1,8 @@
 //! The files that a partition's leader writes: manifest, producer snapshot, transaction snapshot.
 //!
-//! They belong to the area of the partition's shard, which the store claims when it opens the
-//! shard; where the store has no files, it is claimed here. A damaged file is copied to quarantine,
-//! reported and counts as none: the log holds all that is in it, so a new one is no guess.
+//! They belong to the area of the partition's shard. The store claims that area when it opens the
+//! shard; if the store keeps no files, this module claims it. A corrupt file is quarantined,
+//! reported and treated as missing, which is safe because it can be rebuilt from the log.
 
 use std::collections::BTreeMap;
 
@@ -17,24 +17,24 @@ use crate::service::cluster::view::ClusterView;
 use crate::volume::format::{Format, Manifest, ProducerSnapshot, TxnIndexSnapshot};
 use crate::volume::layout::{self, Place};
 
-/// What a partition's leader left. `None`: never written, damaged, or of an earlier topic of the
-/// same name.
+/// A partition's manifest and snapshots. A field is `None` if its file was never written, is
+/// corrupt, or belongs to an earlier topic of the same name.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct PartitionContent {
-    /// Epoch and bounds; the log wins over them.
+    /// The leader epoch and offset bounds. The log takes precedence over them.
     pub manifest: Option<Manifest>,
-    /// Dedupe windows.
+    /// The producers' deduplication windows.
     pub producer_state: Option<ProducerSnapshot>,
     /// Open and aborted transactions.
     pub txn_index: Option<TxnIndexSnapshot>,
 }
 
-/// One file to be written. Its topic id is filled in.
+/// A partition file to write. The topic ID is filled in automatically.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PartitionFile {
-    /// Skipped when nothing changed; a lower epoch than the file's is raised to it.
+    /// The manifest. Its epoch never decreases, and an unchanged manifest is not rewritten.
     Manifest(Manifest),
-    /// Dedupe windows.
+    /// The producers' deduplication windows.
     ProducerState(ProducerSnapshot),
     /// Open and aborted transactions.
     TxnIndex(TxnIndexSnapshot),
@@ -46,7 +46,7 @@ pub(in crate::service::cluster) struct PartitionStore {
     owned: OwnedFiles,
     broker: BrokerId,
     instance: u64,
-    /// At most one a shard.
+    /// At most one claim per shard.
     claims: BTreeMap<ShardId, Claim>,
 }
 
@@ -94,7 +94,7 @@ impl PartitionStore {
         })
     }
 
-    /// The claim of a shard's area: the one that the store has made, or an own one.
+    /// Returns the claim on a shard's area. Reuses the store's claim if it has made one.
     async fn claim(&mut self, shard: ShardId, epoch: OwnerEpoch) -> Result<&Claim, OwnedError> {
         let known = self.claims.get(&shard).map(Claim::epoch);
         if known != Some(epoch) {
@@ -106,8 +106,8 @@ impl PartitionStore {
             };
             let claim = match self.owned.present_owner(area).await {
                 Ok(Some(present)) if present == owner => self.owned.attach(area, owner).await?,
-                // Owner files of shards are not synced: a power cut may have torn that of an
-                // owner before. Taking over asks the claims only.
+                // Shard owner files are not synced, so a power cut may have torn the previous
+                // owner's. A takeover relies only on the claim files.
                 Ok(_) | Err(OwnedError::Damaged { .. }) => {
                     self.owned.take_over(area, owner).await?
                 }
@@ -212,8 +212,8 @@ impl Places {
     }
 }
 
-/// Reads one file. Damage is reported and counts as none, as do a file of 0 bytes, which other
-/// writers leave for "no snapshot", and one that is not `current`.
+/// Reads one file. Returns `None` if it is corrupt (which is reported), fails the `current` check,
+/// or is empty, which other writers use to mean "no snapshot".
 async fn read<T: Format>(
     files: &Files,
     claim: &Claim,

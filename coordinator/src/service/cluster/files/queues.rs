@@ -1,5 +1,6 @@
-//! `marker_queue/*` on the volume. Entries are put by the owner of the transactional id's slot,
-//! under its claim; the receiver renames them, so nobody may miss one: they have no marks.
+//! `marker_queue/*` on the volume. The owner of the transactional ID's slot writes entries under
+//! its claim. The receiving broker renames them when done, so unlike other owned files they are not
+//! recorded as written, and a missing entry is not corruption.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,31 +24,31 @@ use crate::slot_hash::fnv1a32;
 use crate::volume::format::{self, Format, MarkerQueueFile};
 use crate::volume::layout::{self, Place};
 
-/// Entries of the own queue that are taken at a time.
+/// Maximum entries read from this broker's queue per poll.
 const TAKE: usize = 1000;
-/// How many entries that were put are remembered. Forgetting costs one more write.
+/// Maximum written entries to remember. Forgetting one only costs a redundant write.
 const PUT_MAX: usize = 1 << 16;
-/// A fresh listing costs a file server several requests. After this many empty polls, only one in
-/// this many makes one, unless a plain listing shows a file.
+/// An uncached listing costs a file server several requests. After this many empty polls, only one
+/// poll in this many makes one, unless the cached listing shows a file.
 const IDLE_POLLS: u64 = 5;
 
-/// The marker queues on the volume. Its futures are awaited in an io task only.
+/// The marker queues on the volume. Await its futures only in I/O tasks.
 #[derive(Debug)]
 pub struct VolumeQueueFiles {
     files: Files,
     slots: Arc<VolumeSlotFiles>,
     view: watch::Receiver<Arc<ClusterView>>,
-    /// Queues whose directory is there.
+    /// Brokers whose queue directory is known to exist.
     made: Mutex<BTreeSet<BrokerId>>,
-    /// Entries that this process has put durably, with the numbers of their transactions.
+    /// Entries that this process has written durably, with their transaction sequence numbers.
     put: Mutex<BTreeSet<(QueueName, u64)>>,
-    /// The last entry of the own queue that was looked at.
+    /// The last entry selected from this broker's queue. The next poll resumes after it.
     last: Mutex<Option<VolumePath>>,
-    /// Polls since the own queue last held a file.
+    /// Polls since this broker's queue last held a file.
     empty_polls: AtomicU64,
 }
 
-/// What an open of a queue file found.
+/// The result of reading a queue file.
 enum Found {
     Nothing,
     Damaged,
@@ -93,8 +94,8 @@ impl VolumeQueueFiles {
         Ok(Found::Damaged)
     }
 
-    /// An entry is asked for again as long as its transaction is not complete, which may take as
-    /// long as anything else of it can't be carried out.
+    /// Writes an entry unless this process already has and it is still intact. The coordinator
+    /// repeats this call until the whole transaction completes, which may take indefinitely.
     async fn put_entry(
         &self,
         name: QueueName,
@@ -117,7 +118,7 @@ impl VolumeQueueFiles {
         Ok(())
     }
 
-    /// Whether an entry that was put is there as it should be, or was carried out.
+    /// Whether a previously written entry is still queued unchanged, or has been completed.
     async fn stands(
         &self,
         name: QueueName,
@@ -187,7 +188,7 @@ impl VolumeQueueFiles {
     async fn own_entries(&self) -> Result<Vec<Received>, VolumeError> {
         let dir = layout::marker_queue_dir(self.files.broker);
         let looks_empty = match self.files.volume.list(&dir).await {
-            // Nobody ever owed this broker anything; a stale look is made up for by the next.
+            // No entry was ever queued for this broker. If that is stale, the next poll finds it.
             Err(VolumeError::NotFound { .. }) => return Ok(Vec::new()),
             listed => listed?.is_empty(),
         };
@@ -211,14 +212,14 @@ impl VolumeQueueFiles {
                     file,
                 }),
                 Ok(Found::Nothing | Found::Damaged) => {}
-                // The others are not held up.
+                // One unreadable entry must not block the others.
                 Err(error) => tracing::warn!(%path, %error, "failed to read a marker queue entry"),
             }
         }
         Ok(received)
     }
 
-    /// The entries that are looked at now: those that can't be carried out hold no others up.
+    /// Selects the entries for this poll round-robin, so that stuck entries cannot starve others.
     fn turn(&self, dir: &VolumePath, listed: &[DirEntry]) -> Vec<VolumePath> {
         let paths = listed.iter().map(|entry| dir.join(&entry.name));
         let is_entry =
@@ -244,7 +245,7 @@ impl VolumeQueueFiles {
                     return Ok(());
                 }
             }
-            // A rename could only hit the producer's next entry.
+            // The entry is gone, so a rename could only affect the producer's next entry.
             Found::Nothing => return self.slots.owned.sync_dir(&entry.parent()).await,
             Found::Damaged => {}
         }
@@ -253,7 +254,7 @@ impl VolumeQueueFiles {
             Some(txn_seq) => {
                 let done = Place::MarkerDone(own, one.pid, one.record_epoch, txn_seq).path();
                 match self.files.volume.rename(&entry, &done).await {
-                    // Removed by its owner, or renamed by a call whose answer was lost.
+                    // Already removed by its owner, or renamed by a call whose response was lost.
                     Err(error) if !error.is_not_found() => return Err(error),
                     _ => {}
                 }
@@ -268,12 +269,12 @@ impl VolumeQueueFiles {
         txn_seq: u64,
         wanted: &MarkerQueueFile,
     ) -> Result<Standing, VolumeError> {
-        // Before the done file: one that is renamed meanwhile is found there.
+        // Read the entry first: if it is renamed concurrently, the done file is found below.
         let entry = self.read(&entry_path(name), name.pid).await?;
         let done = done_path(name, txn_seq);
         match self.read(&done, name.pid).await? {
             Found::File(file) if file.is_same_decision(wanted) => {
-                // What is dropped on the strength of it must not come back without it.
+                // The caller drops state based on this file, so it must survive a power cut.
                 self.slots.owned.sync_dir(&done.parent()).await?;
                 return Ok(Standing::Done(Box::new(file)));
             }
@@ -340,13 +341,13 @@ impl VolumeQueueFiles {
 }
 
 /// Whether `file` is left from an earlier transaction of the producer. That transaction was
-/// complete before `next` began (INV-T2), so nobody waits for its entry.
+/// complete before `next` began (`INV-T2`), so no coordinator is waiting for its entry.
 fn is_obsolete(file: &MarkerQueueFile, next: &MarkerQueueFile) -> bool {
     let numbers = file.txn_seq.zip(next.txn_seq);
     file.transactional_id == next.transactional_id && numbers.is_some_and(|(old, new)| old < new)
 }
 
-/// Whether an entry asks for what it should, in the name of no older coordinator.
+/// Whether `file` requests the same work as `wanted`, with at least its coordinator epoch.
 fn waits(file: &MarkerQueueFile, wanted: &MarkerQueueFile) -> bool {
     file.is_same_decision(wanted)
         && file.asked() == wanted.asked()

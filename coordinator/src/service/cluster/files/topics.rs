@@ -1,4 +1,4 @@
-//! The files of topics: what makes one, what ends one, and what a crash leaves in between.
+//! Topic files: creation, deletion, and recovery from a crash during either.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,30 +18,30 @@ use crate::volume::format::{
 };
 use crate::volume::layout::{self, Place};
 
-/// How long the proof of a deletion is kept: a broker that was away longer has no claim on it.
+/// How long a deleted topic's tombstone is kept. A broker that is offline longer may miss it.
 const TOMBSTONE_KEPT_MS: i64 = 7 * 24 * 60 * 60 * 1000;
 
-/// What the files of a name say.
+/// The state of a topic name according to its files.
 #[derive(Debug)]
 pub(in crate::service::cluster) enum Found {
     /// There is no such topic.
     Absent,
-    /// It was deleted, and its directory says so.
+    /// The topic was deleted, and its ID file is marked accordingly.
     Deleted(Uuid),
-    /// It exists.
+    /// The topic exists.
     Topic(Topic),
-    /// There is one that can't be served.
+    /// The topic exists, but its files are corrupt.
     Damaged,
 }
 
-/// What is known already when a name's files are read.
+/// The controller's existing state, against which a topic's files are checked.
 #[derive(Debug)]
 pub(in crate::service::cluster) struct Known<'a> {
     /// Topics and tombstones.
     pub(in crate::service::cluster) topics: &'a TopicIndex,
-    /// Whether every tombstone of the volume is among them.
+    /// Whether `topics` includes every tombstone on the volume.
     pub(in crate::service::cluster) every_tombstone: bool,
-    /// The assignment before.
+    /// The previous assignment.
     pub(in crate::service::cluster) assignment: Option<&'a AssignmentFile>,
 }
 
@@ -89,7 +89,7 @@ impl TopicFiles {
         self.files.replace(&self.claim, path, value).await
     }
 
-    /// Replaces a file of the controller's area that only its owner may read.
+    /// Replaces a file of the controller's area, readable only by the operating system user.
     pub(in crate::service::cluster) async fn replace_private<T: Format>(
         &self,
         path: &VolumePath,
@@ -116,8 +116,8 @@ impl TopicFiles {
         &self.files
     }
 
-    /// The ids that are proven to be gone. Proofs whose time is over are removed, and still hold
-    /// for this process: it finishes what is decided, and aborts what is overdue, behind this.
+    /// Returns the IDs of deleted topics. Expired tombstones are removed but still returned,
+    /// because this process has yet to complete decided transactions and abort timed-out ones.
     pub(in crate::service::cluster) async fn tombstones(
         &self,
         now_ms: i64,
@@ -130,7 +130,7 @@ impl TopicFiles {
             let Some(Place::TopicDeleted(id)) = Place::parse(&path) else {
                 continue;
             };
-            // The name alone is the proof; what is in it only tells when its time is over.
+            // The file name alone proves the deletion. The content is only needed for expiry.
             deleted.insert(id);
             let tombstone: TopicTombstone = match self.files.read(&self.claim, &path).await {
                 Ok(Some(tombstone)) => tombstone,
@@ -145,7 +145,8 @@ impl TopicFiles {
         Ok(deleted)
     }
 
-    /// Whether the topic's directory no longer has the id, so that its proof is not needed here.
+    /// Whether the topic's ID file is marked deleted or has a new ID, making the tombstone
+    /// redundant.
     async fn is_buried(&self, tombstone: &TopicTombstone) -> Result<bool, OwnedError> {
         if topic_name::validate(&tombstone.name).is_err() {
             return Ok(false);
@@ -158,7 +159,7 @@ impl TopicFiles {
         }
     }
 
-    /// Lists the directories of topics; this comes before any topic is read.
+    /// Lists the topic directories. Must be called before any topic is read.
     pub(in crate::service::cluster) async fn find_dirs(&mut self) -> Result<(), OwnedError> {
         let entries = self.files.fresh_list(&VolumePath::root()).await;
         for entry in entries.map_err(OwnedError::NotApplied)? {
@@ -174,9 +175,9 @@ impl TopicFiles {
         Ok(())
     }
 
-    /// Reads a name's files, and finishes a deletion that a crash cut short. A creation that was
-    /// cut short before its commit leaves configs without an identity: they mean nothing, and the
-    /// next topic of that name replaces them.
+    /// Reads a topic's files, and completes a deletion that a crash interrupted. An interrupted
+    /// creation leaves a config file without an ID file. It is ignored, and the next topic of that
+    /// name replaces it.
     pub(in crate::service::cluster) async fn load(
         &self,
         name: &str,
@@ -223,12 +224,12 @@ impl TopicFiles {
         }
     }
 
-    /// The topic of an identity that is whole.
+    /// Builds the topic from its valid ID file and its config file.
     async fn complete(&self, name: &str, file: TopicIdFile) -> Result<Found, OwnedError> {
         let path = Place::TopicConfig(self.dir(name)).path();
         let config = match self.files.read::<TopicConfigFile>(&self.claim, &path).await {
             Ok(config) => config.unwrap_or_default(),
-            // Without its configs a topic is not served: a default could delete its records.
+            // Do not fall back to default configs: their retention could delete records.
             Err(OwnedError::Damaged { .. }) => return Ok(Found::Damaged),
             Err(error) => return Err(error),
         };
@@ -257,7 +258,7 @@ impl TopicFiles {
         }))
     }
 
-    /// How many partitions a topic of an older volume has: its directories are numbered from 0.
+    /// Derives the partition count from the numbered directories, for ID files that lack it.
     async fn count_partitions(&self, name: &str) -> Result<u32, OwnedError> {
         let names = self
             .files
@@ -269,7 +270,7 @@ impl TopicFiles {
         Ok(numbers.max().map_or(0, |last| last.saturating_add(1)))
     }
 
-    /// Makes a topic: its configs, then its identity, which commits it.
+    /// Creates a topic. Writes the config file, then the ID file, which commits the creation.
     pub(in crate::service::cluster) async fn create(
         &mut self,
         topic: &Topic,
@@ -308,7 +309,7 @@ impl TopicFiles {
         self.files.replace(&self.claim, &path, &config).await
     }
 
-    /// Replaces the shards of a topic's partitions in its identity, which commits them.
+    /// Replaces the partition count and shards in a topic's ID file, which commits them.
     pub(in crate::service::cluster) async fn replace_shards(
         &self,
         name: &str,
@@ -324,7 +325,7 @@ impl TopicFiles {
         self.files.replace(&self.claim, &path, &file).await
     }
 
-    /// Makes the proof that a topic is gone: the commit of its deletion.
+    /// Writes the topic's tombstone, which commits its deletion.
     pub(in crate::service::cluster) async fn commit_deletion(
         &self,
         topic: &Topic,
@@ -340,7 +341,7 @@ impl TopicFiles {
         self.files.replace(&self.claim, &path, &tombstone).await
     }
 
-    /// Leaves a tombstone in the place of a topic's identity.
+    /// Marks a topic's ID file as deleted.
     pub(in crate::service::cluster) async fn bury(
         &self,
         name: &str,
@@ -351,12 +352,12 @@ impl TopicFiles {
         self.files.replace(&self.claim, &path, &tombstone).await
     }
 
-    /// Whether the controller's area is still ours.
+    /// Checks that this process still owns the controller's area.
     pub(in crate::service::cluster) async fn check(&self) -> Result<(), OwnedError> {
         self.claim.check().await
     }
 
-    /// The assignment as anybody finds it; `None` where there is none that can be understood.
+    /// Reads the assignment without a claim; `None` if it is missing or corrupt.
     pub(in crate::service::cluster) async fn read_assignment(
         &self,
     ) -> Result<Option<AssignmentFile>, VolumeError> {

@@ -14,13 +14,13 @@ use crate::slot_hash::fnv1a32;
 use crate::volume::format::{SlotText, TXN_SLOTS, TxnSlotFile};
 use crate::volume::layout::Place;
 
-/// The transaction slots that this broker owns. Its futures are awaited in io tasks only.
+/// The transaction slots that this broker owns. Await its futures only in I/O tasks.
 #[derive(Debug)]
 pub struct VolumeSlotFiles {
     files: Files,
     pub(super) owned: OwnedFiles,
     instance: u64,
-    /// At most one a slot.
+    /// At most one claim per slot.
     claims: Mutex<BTreeMap<u32, Arc<Claim>>>,
 }
 
@@ -57,7 +57,7 @@ impl VolumeSlotFiles {
         let previous = Place::TxnSlotPrevious(slot).path();
         if let Some(file) = &found {
             if let Some(id) = file.ids.keys().find(|id| !is_of(id, slot)) {
-                // Before it takes the place of what it could be repaired from.
+                // Fail before this file overwrites the previous generation, which a repair needs.
                 let path = Place::TxnSlot(slot).path();
                 let why = format!("transactional id {id:?} belongs to another slot");
                 return Err(self.files.damaged(&path, why, None).await);
@@ -111,7 +111,7 @@ impl SlotFiles for VolumeSlotFiles {
     }
 }
 
-/// Whether a slot is that of an id.
+/// Whether a transactional ID hashes to `slot`.
 fn is_of(id: &str, slot: u32) -> bool {
     fnv1a32(id.as_bytes()).checked_rem(TXN_SLOTS) == Some(slot)
 }
