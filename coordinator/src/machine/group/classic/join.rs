@@ -13,8 +13,8 @@ use super::{
 use crate::machine::group::{GroupError, Now};
 
 impl ClassicGroup {
-    /// A member joins, or joins again. `unique` gives the part of a new member id that nobody ever
-    /// had. The caller has checked group id and session timeout.
+    /// Handles JoinGroup. `unique` generates the unique suffix of a new member ID. The caller has
+    /// already validated the group ID and session timeout.
     pub fn join(
         &mut self,
         config: &ClassicConfig,
@@ -40,14 +40,14 @@ impl ClassicGroup {
             self.maybe_complete_join(turn);
             return refused(GroupError::GroupMaxSizeReached, "");
         }
-        // The id of the answer to a new member is empty: it has none.
+        // A new member has no ID yet, so these rejections carry an empty one.
         if self.state == ClassicState::Dead {
             return refused(GroupError::CoordinatorNotAvailable, &join.member_id);
         }
         if !self.supports(join) {
             return refused(GroupError::InconsistentGroupProtocol, &join.member_id);
         }
-        // A member that is there stays until its session ends: it may come back as it was.
+        // An existing member stays until its session expires: it may rejoin with its old metadata.
         if !self.fits(join, turn.config) {
             return refused(GroupError::GroupMaxSizeReached, "");
         }
@@ -58,8 +58,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether there is room for the member. During a join phase those who are back are counted:
-    /// of too many members the last to come back are turned away.
+    /// Whether `group.max.size` admits the member. During a join phase only members that have
+    /// rejoined count, so an oversized group rejects the last ones to rejoin.
     fn accepts(&self, member_id: &str, config: &ClassicConfig) -> bool {
         match self.state {
             ClassicState::Empty | ClassicState::Dead => true,
@@ -74,13 +74,13 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether the group's members, with this one as it is now, take no more than they may.
+    /// Whether the group stays within its memory limit after this join.
     fn fits(&self, join: &Join, config: &ClassicConfig) -> bool {
         let grows = self.join_growth(join);
         grows == 0 || self.members.bytes().saturating_add(grows) <= config.bytes_max
     }
 
-    /// How many bytes more the members take with a join, about.
+    /// The approximate number of bytes that this join adds.
     pub fn join_growth(&self, join: &Join) -> usize {
         let instance = join.instance_id.as_ref();
         let before = self.members.get(&join.member_id).or_else(|| {
@@ -129,7 +129,7 @@ impl ClassicGroup {
     fn join_existing(&mut self, join: &Join, turn: &mut Turn<'_>) -> Staged<JoinReply> {
         let id = MemberId(Arc::clone(&join.member_id));
         if self.pending.contains(&id) {
-            // An id of a pending member was given to one that is not static.
+            // Pending IDs are issued only to dynamic members.
             if join.instance_id.is_some() {
                 return refused(GroupError::UnknownMemberId, id.as_str());
             }
@@ -147,9 +147,9 @@ impl ClassicGroup {
         let leads = self.leader.as_ref() == Some(&id);
         match self.state {
             ClassicState::PreparingRebalance => self.rejoin(&id, join, "a member rejoined", turn),
-            // It has not received the answer: this is the same one again.
+            // The member missed the response, so send it again.
             ClassicState::CompletingRebalance if same => Staged::Now(Ok(self.joined(&id, leads))),
-            // The leader may know of a change that no metadata shows.
+            // The leader may need a rebalance for a change that is not in any member's metadata.
             ClassicState::Stable if leads => self.rejoin(&id, join, "the leader rejoined", turn),
             ClassicState::Stable if same => Staged::Now(Ok(self.joined(&id, false))),
             ClassicState::CompletingRebalance | ClassicState::Stable => {
@@ -194,7 +194,7 @@ impl ClassicGroup {
         Staged::Parked(token)
     }
 
-    /// Parks a join of a member; one that it waits in already is refused.
+    /// Parks a member's JoinGroup, and rejects any earlier one that is still pending (INV-G1).
     fn park_join(&mut self, id: &MemberId, join: &Join, turn: &mut Turn<'_>) -> super::Token {
         self.members.update(id.as_str(), join);
         let token = self.token();
@@ -208,7 +208,8 @@ impl ClassicGroup {
         token
     }
 
-    /// A static member came back without its id: it goes on under a new one (KIP-345).
+    /// Gives a static member that rejoined without a member ID a new one, fencing the old
+    /// (KIP-345).
     fn replace_static(
         &mut self,
         join: &Join,
@@ -227,7 +228,7 @@ impl ClassicGroup {
             self.leader = Some(new.clone());
         }
         if let Some(member) = self.members.get_mut(new.as_str()) {
-            // It gets an answer with its id at once, or by a rebalance that waits for it.
+            // It receives its ID immediately, or from a rebalance that waits for it.
             member.is_new = false;
         }
         turn.fact(Fact::Replaced {
@@ -250,9 +251,8 @@ impl ClassicGroup {
         Staged::Parked(token)
     }
 
-    /// The answer to a static member that came back while nothing has to change. A client that
-    /// cannot be told to skip the assignment (before v9) is told the leader of before, so that it
-    /// does not assign.
+    /// The response to a static member that rejoined without causing a rebalance. Clients before v9
+    /// cannot be told to skip the assignment, so they get the old leader ID and do not assign.
     fn rejoined_static(&self, join: &Join, id: &MemberId, old_leader: Option<MemberId>) -> Joined {
         let leads = self.leader.as_ref() == Some(id);
         if join.supports_skip_assignment {
@@ -268,7 +268,7 @@ impl ClassicGroup {
         }
     }
 
-    /// The answer of the current generation.
+    /// The JoinGroup response for the current generation.
     pub(super) fn joined(&self, id: &MemberId, with_members: bool) -> Joined {
         let protocol = self.protocol_name.as_deref();
         let members = self.members.iter().map(|member| JoinedMember {
@@ -299,7 +299,7 @@ fn refused(error: GroupError, member_id: &str) -> Staged<JoinReply> {
     }))
 }
 
-/// Of protocols with one name, the first counts.
+/// Removes protocols with duplicate names, keeping the first.
 fn without_repeats(protocols: &mut Vec<Protocol>) {
     let mut seen = BTreeSet::new();
     protocols.retain(|protocol| seen.insert(Arc::clone(&protocol.name)));

@@ -1,4 +1,4 @@
-//! A member, and the members of a group with what is counted over them.
+//! The members of a classic group, with running totals over them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,17 +16,17 @@ pub(super) struct Member {
     pub(super) client_host: Arc<str>,
     pub(super) session_timeout_ms: u32,
     pub(super) rebalance_timeout_ms: u32,
-    /// It was never told its id: it cannot send heartbeats yet.
+    /// The member has not received its ID yet, so it cannot send heartbeats.
     pub(super) is_new: bool,
     pub(super) parked_sync: Option<Token>,
-    /// A static member that this process gave another id than it had.
+    /// This process has replaced the static member's ID.
     pub(super) is_renamed: bool,
-    /// The id that it had before, also before this process.
+    /// The member's previous ID. It survives a restart.
     pub(super) replaced: Option<MemberId>,
     assignment: Bytes,
     parked_join: Option<Token>,
     pub(super) protocols: Vec<Protocol>,
-    /// Grows with every member that joins: leaders are chosen by seniority.
+    /// The join order. The longest-standing member is preferred as leader.
     order: u64,
 }
 
@@ -50,7 +50,7 @@ impl Member {
         }
     }
 
-    /// What a member takes in memory by what it says, bytes, about.
+    /// The approximate memory that a member created from `join` uses, in bytes.
     pub(super) fn bytes_of(join: &Join) -> usize {
         let said = Self::said(
             join.instance_id.as_ref(),
@@ -60,7 +60,7 @@ impl Member {
         said + bytes_of_protocols(&join.protocols)
     }
 
-    /// The same of the member as it is.
+    /// The approximate memory that this member uses without its assignment, in bytes.
     pub(super) fn joined_bytes(&self) -> usize {
         let instance_id = self.instance_id.as_ref();
         let said = Self::said(instance_id, &self.client_id, &self.client_host);
@@ -69,7 +69,7 @@ impl Member {
 
     fn said(instance_id: Option<&Arc<str>>, client_id: &str, client_host: &str) -> usize {
         let instance = instance_id.map_or(0, |id| id.len());
-        // Its id begins with one of the two.
+        // Count these twice, because the member ID starts with one of them.
         MEMBER + 2 * (instance + client_id.len()) + client_host.len()
     }
 
@@ -85,22 +85,22 @@ impl Member {
         self.protocols == protocols
     }
 
-    /// Its metadata for a protocol; empty where it does not have it.
+    /// The member's metadata for a protocol, or empty if it does not support that protocol.
     pub(super) fn metadata(&self, protocol: Option<&str>) -> Bytes {
         let found = self.protocols.iter().find(|p| Some(&*p.name) == protocol);
         found.map(|p| p.metadata.clone()).unwrap_or_default()
     }
 
-    /// A member that is parked keeps its session without heartbeats, unless it is new: its client
-    /// may be gone without a trace.
+    /// A member with a parked request needs no heartbeats, unless it is new: its client may have
+    /// disappeared unnoticed.
     pub(super) fn has_satisfied_heartbeat(&self) -> bool {
         !self.is_new && (self.parked_join.is_some() || self.parked_sync.is_some())
     }
 }
 
-/// Bytes of a member besides its texts and blobs.
+/// Fixed memory overhead per member, in bytes.
 const MEMBER: usize = 1024;
-/// Bytes of a protocol besides its name and metadata.
+/// Fixed memory overhead per protocol, in bytes.
 const PROTOCOL: usize = 256;
 
 fn bytes_of_protocols(protocols: &[Protocol]) -> usize {
@@ -117,9 +117,9 @@ pub(super) struct Members {
     supported: BTreeMap<Arc<str>, usize>,
     parked_join: usize,
     next_order: u64,
-    /// What they take in memory by what they say.
+    /// Memory used by the members' JoinGroup data.
     joined_bytes: usize,
-    /// What their assignments take.
+    /// Memory used by their assignments.
     assigned_bytes: usize,
 }
 
@@ -136,12 +136,11 @@ impl Members {
         self.parked_join
     }
 
-    /// What they take in memory, about.
+    /// The approximate memory used by all members.
     pub(super) fn bytes(&self) -> usize {
         self.joined_bytes + self.assigned_bytes
     }
 
-    /// What their assignments take of it.
     pub(super) fn assigned_bytes(&self) -> usize {
         self.assigned_bytes
     }
@@ -167,7 +166,7 @@ impl Members {
         self.by_id.get(id)
     }
 
-    /// For everything but what is counted.
+    /// Callers must not change fields that contribute to the running totals.
     pub(super) fn get_mut(&mut self, id: &str) -> Option<&mut Member> {
         self.by_id.get_mut(id)
     }
@@ -213,7 +212,7 @@ impl Members {
         Some(member)
     }
 
-    /// Puts `new` in the place of a static member, with its seniority.
+    /// Changes a static member's ID to `new`, keeping its join order.
     pub(super) fn rename(&mut self, old: &str, new: &MemberId) {
         if let Some(mut member) = self.by_id.remove(old) {
             member.replaced = Some(std::mem::replace(&mut member.id, new.clone()));
@@ -225,7 +224,7 @@ impl Members {
         }
     }
 
-    /// Takes over what a JoinGroup says.
+    /// Updates a member's timeouts and protocols from a JoinGroup request.
     pub(super) fn update(&mut self, id: &str, join: &Join) {
         let Some(member) = self.by_id.get_mut(id) else {
             return;
@@ -239,7 +238,7 @@ impl Members {
         self.count(&join.protocols, true);
     }
 
-    /// Sets or takes the JoinGroup that a member waits in; the one it waited in before.
+    /// Sets or clears a member's parked JoinGroup, and returns the previous one.
     pub(super) fn set_parked_join(&mut self, id: &str, token: Option<Token>) -> Option<Token> {
         let member = self.by_id.get_mut(id)?;
         self.parked_join -= usize::from(member.waits_in_join());
@@ -272,8 +271,8 @@ impl Members {
         self.supported.get(protocol).copied().unwrap_or(0) == self.len()
     }
 
-    /// The protocol that most members prefer among those that all support; where the votes are
-    /// even, the one that `leader` prefers.
+    /// The protocol that most members prefer among those that all support. The leader's preference
+    /// breaks ties.
     pub(super) fn elect_protocol(&self, leader: Option<&MemberId>) -> Option<Arc<str>> {
         let mut votes: BTreeMap<&Arc<str>, usize> = BTreeMap::new();
         for member in self.by_id.values() {
@@ -294,7 +293,7 @@ impl Members {
         preferred.or(winners.first().copied()).cloned()
     }
 
-    /// How long a rebalance waits: as long as the most patient member.
+    /// The longest rebalance timeout of any member.
     pub(super) fn rebalance_timeout_ms(&self) -> u32 {
         let timeouts = self
             .by_id

@@ -1,4 +1,4 @@
-//! The classic group protocol: who is a member, who leads, which generation it is.
+//! The state machine of the classic group protocol: members, leader and generation.
 //!
 //! ```text
 //!            a member joins            the join phase ends           the leader assigns
@@ -6,17 +6,18 @@
 //!     ▲                      │  ▲  ▲                          │                          │
 //!     └──────────────────────┘  │  └──────────────────────────┘                          │
 //!        everyone is gone       └────────────────────────────────────────────────────────┘
-//!                                  a member joins, leaves, changes, or is not heard of
+//!                                  a member joins, leaves, changes, or times out
 //! ```
 //!
-//! Any state can become Dead: the group was deleted or is coordinated elsewhere.
+//! Any state can become Dead, when the group is deleted or moves to another coordinator.
 //!
-//! Synchronous and without a clock: every function is told the time and answers with a reply (or
-//! the token of a request that has to wait) and effects. The group carries its own deadlines:
-//! [`ClassicGroup::next_deadline`] says when [`ClassicGroup::on_deadline`] wants to be called.
-//! Follows the classic part of Apache Kafka 4's group coordinator, also in the order of errors,
-//! except that every request that waits is answered: where Kafka forgets one that was replaced by
-//! a later request of the same member, it is refused here.
+//! The machine is synchronous and has no clock. Each call takes the current time and returns its
+//! effects, with a response or the token of a *parked* (pending) request. The caller must run
+//! [`ClassicGroup::on_deadline`] at the time that [`ClassicGroup::next_deadline`] returns.
+//!
+//! It follows Apache Kafka 4's classic group coordinator, including the order of errors, with one
+//! exception. Kafka drops a pending request when the same member sends a newer one; here the older
+//! request is rejected, so that every request gets a response (INV-G1).
 
 mod join;
 mod member;
@@ -52,12 +53,11 @@ pub(crate) use self::stored::{Generation, StoredMember};
 use super::timers::Timers;
 use super::{GroupError, Now};
 
-/// How long a member that joins for the first time may wait for its first generation: it does
-/// not know its id yet and cannot send heartbeats (`group.new.member.join.timeout.ms` of Kafka,
-/// a constant there).
+/// How long a new member may wait for its first generation. It does not know its ID yet, so it
+/// cannot send heartbeats. Kafka's `group.new.member.join.timeout.ms` is also a constant.
 pub const NEW_MEMBER_JOIN_TIMEOUT_MS: u32 = 300_000;
-/// What the members of one group may take in memory, bytes: names, metadata, assignments. The
-/// answer to a leader, which has all metadata, stays far below what the wire can carry.
+/// Memory limit for one group's member names, metadata and assignments, in bytes. It keeps the
+/// leader's JoinGroup response, which has all metadata, far below the protocol's size limit.
 pub const BYTES_MAX: usize = 64 << 20;
 
 /// The state of a group.
@@ -71,7 +71,7 @@ pub enum ClassicState {
     CompletingRebalance,
     /// Every member has its assignment.
     Stable,
-    /// Gone.
+    /// The group was deleted or unloaded.
     Dead,
 }
 
@@ -99,7 +99,7 @@ impl ClassicState {
     }
 }
 
-/// What a deadline is for.
+/// The action to take when a timer fires.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum TimerKey {
     /// The join phase ends.
@@ -110,17 +110,17 @@ enum TimerKey {
     Session(MemberId),
 }
 
-/// What ends a join phase.
+/// The condition that ends a join phase.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum JoinPhase {
-    /// The first members of an empty group: `delay_ms` more, again and again while members keep
-    /// arriving, for at most `remaining_ms` in all.
+    /// The first join phase of an empty group. It waits `delay_ms`, and is extended by up to
+    /// `remaining_ms` in total while new members keep arriving.
     Initial { delay_ms: u32, remaining_ms: u32 },
-    /// Every member is back, or the rebalance timeout.
+    /// Every member has rejoined, or the rebalance timeout has expired.
     Rebalance,
 }
 
-/// A group.
+/// The membership of one classic group.
 #[derive(Debug, Clone)]
 pub struct ClassicGroup {
     state: ClassicState,
@@ -131,14 +131,14 @@ pub struct ClassicGroup {
     protocol_name: Option<Arc<str>>,
     leader: Option<MemberId>,
     members: Members,
-    /// Given an id, and expected to join with it (KIP-394).
+    /// Members that received an ID and have not yet rejoined with it (KIP-394).
     pending: Pending,
-    /// Members of the generation that have not asked for their assignment.
+    /// Members of this generation that have not sent SyncGroup yet.
     pending_sync: BTreeSet<MemberId>,
     join_phase: JoinPhase,
     /// A member arrived since the initial delay was last extended.
     new_member_added: bool,
-    /// It had members before this process, which may have ids that were never stored.
+    /// The group had members when it was loaded. Some of their IDs may never have been stored.
     had_members: bool,
     /// Topics that the members of the generation consume; `None` if that is not known.
     subscribed: Option<BTreeSet<String>>,
@@ -148,7 +148,7 @@ pub struct ClassicGroup {
     next_token: u64,
 }
 
-/// One call of the machine.
+/// The inputs and accumulated effects of one call to the state machine.
 struct Turn<'a> {
     config: &'a ClassicConfig,
     now: Now,
@@ -196,17 +196,17 @@ impl ClassicGroup {
         }
     }
 
-    /// The group had members before this process began.
+    /// Records that the group had members under its previous coordinator.
     pub fn note_former_members(&mut self) {
         self.had_members = true;
     }
 
-    /// When [`ClassicGroup::on_deadline`] wants to be called, in monotonic milliseconds.
+    /// When [`ClassicGroup::on_deadline`] must next be called, in monotonic milliseconds.
     pub fn next_deadline(&self) -> Option<u64> {
         self.timers.next()
     }
 
-    /// The group is gone from here: everyone who waits is told why, and nothing happens any more.
+    /// Moves the group to Dead: rejects all pending requests with `error` and cancels all timers.
     pub fn die(&mut self, error: GroupError, now: Now) -> Effects {
         let config = ClassicConfig::default();
         let mut turn = Turn::new(&config, now);
@@ -222,7 +222,7 @@ impl ClassicGroup {
         turn.effects
     }
 
-    /// Forgets a member that was given an id and has not come back with it. `None`: it has.
+    /// Drops a member that has not rejoined with its new ID. `None` if it is no longer pending.
     pub fn forget_pending(
         &mut self,
         config: &ClassicConfig,

@@ -1,17 +1,17 @@
-//! Members that were given an id and did not come back with it yet (KIP-394).
+//! Members that have received an ID but not yet rejoined with it (KIP-394).
 //!
-//! They cost a client one request and nothing else, so of too many the oldest goes: who has just
-//! been given an id comes back with it at once.
+//! Creating one costs a client just one request, so they are bounded by evicting the oldest. A real
+//! client rejoins immediately and is not affected.
 
 use std::collections::BTreeMap;
 
 use super::MemberId;
 
-/// Most of one group.
+/// Maximum pending members per group.
 pub const PENDING_MAX: usize = 65_536;
-/// Most bytes of one group's, about.
+/// Approximate memory limit for one group's pending members, in bytes.
 pub const PENDING_BYTES_MAX: usize = 16 << 20;
-/// Bytes of one besides its id.
+/// Fixed memory overhead per entry, in bytes.
 const ENTRY: usize = 256;
 
 /// Pending members, by id and by age.
@@ -37,7 +37,7 @@ impl Pending {
         self.by_id.contains_key(id)
     }
 
-    /// Adds one, whose id nobody ever had.
+    /// Adds a pending member. Its ID must be new.
     pub(super) fn insert(&mut self, id: MemberId) {
         self.bytes += ENTRY + id.as_str().len();
         self.by_age.insert(self.next, id.clone());
@@ -45,7 +45,7 @@ impl Pending {
         self.next += 1;
     }
 
-    /// Removes the oldest where there are too many.
+    /// Removes and returns the oldest entry if a limit is exceeded.
     pub(super) fn evict(&mut self) -> Option<MemberId> {
         if self.by_id.len() <= PENDING_MAX && self.bytes <= PENDING_BYTES_MAX {
             return None;

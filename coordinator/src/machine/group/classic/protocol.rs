@@ -1,4 +1,4 @@
-//! What goes into the machine and what comes out of it.
+//! Requests, responses and effects of the classic group state machine.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -38,11 +38,11 @@ impl fmt::Display for MemberId {
     }
 }
 
-/// A parked request: it is answered later by an [`Answer`] with this number. Unique in a group.
+/// Identifies a parked request within its group. A later [`Answer`] carries the same token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Token(pub u64);
 
-/// A protocol that a member supports, and what it tells the leader.
+/// A protocol that a member supports, with its metadata for the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Protocol {
     /// Name of the assignor.
@@ -58,11 +58,11 @@ pub struct Join {
     pub member_id: Arc<str>,
     /// Group instance id of a static member (KIP-345).
     pub instance_id: Option<Arc<str>>,
-    /// Client id of the header.
+    /// The client ID from the request header.
     pub client_id: Arc<str>,
-    /// Where the client is.
+    /// The client's address.
     pub client_host: Arc<str>,
-    /// A member that is not heard of for so long is removed.
+    /// The member is removed after this long without a heartbeat.
     pub session_timeout_ms: u32,
     /// How long a rebalance waits for this member.
     pub rebalance_timeout_ms: u32,
@@ -70,35 +70,35 @@ pub struct Join {
     pub protocol_type: Arc<str>,
     /// In order of preference.
     pub protocols: Vec<Protocol>,
-    /// Whether a member without an id is told to come again with one (KIP-394, v4+).
+    /// Whether a member without an ID gets `MEMBER_ID_REQUIRED (79)` (KIP-394, v4+).
     pub requires_member_id: bool,
-    /// Whether the client understands that it leads and must not assign (KIP-814, v9+).
+    /// Whether the client, as leader, can be told to skip the assignment (KIP-814, v9+).
     pub supports_skip_assignment: bool,
     /// Why the client joins (KIP-800).
     pub reason: Option<Arc<str>>,
 }
 
-/// Who a request says it comes from.
+/// The member identity in a request.
 #[derive(Debug, Clone, Copy)]
 pub struct Caller<'a> {
     /// The member.
     pub member_id: &'a str,
-    /// Its group instance id, if it says that it is static.
+    /// Its group instance ID, if it is a static member.
     pub instance_id: Option<&'a str>,
 }
 
 /// A SyncGroup request.
 #[derive(Debug, Clone)]
 pub struct Sync<'a> {
-    /// Who asks.
+    /// The requesting member.
     pub caller: Caller<'a>,
-    /// The generation that it knows.
+    /// The member's generation.
     pub generation: i32,
-    /// The protocol type that it knows, from v5 on.
+    /// The member's protocol type (v5+).
     pub protocol_type: Option<&'a str>,
-    /// The protocol that it knows, from v5 on.
+    /// The member's protocol name (v5+).
     pub protocol_name: Option<&'a str>,
-    /// Of the leader: what each member gets.
+    /// The assignment for each member, if the caller is the leader.
     pub assignments: Vec<(Arc<str>, Bytes)>,
 }
 
@@ -109,11 +109,11 @@ pub struct Leaving {
     pub member_id: Arc<str>,
     /// Group instance id.
     pub instance_id: Option<Arc<str>>,
-    /// Why (KIP-800).
+    /// The reason for leaving (KIP-800).
     pub reason: Option<Arc<str>>,
 }
 
-/// A member as the leader is told of it.
+/// A member in the leader's JoinGroup response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinedMember {
     /// Its id.
@@ -124,7 +124,7 @@ pub struct JoinedMember {
     pub metadata: Bytes,
 }
 
-/// Most characters of a client's reason that are kept.
+/// Maximum characters kept of a client's reason.
 const REASON_MAX: usize = 255;
 
 /// A client's reason, for the log.
@@ -144,24 +144,24 @@ pub struct Joined {
     pub protocol_type: Option<Arc<str>>,
     /// The protocol that all members support and most prefer.
     pub protocol_name: Option<Arc<str>>,
-    /// Who assigns.
+    /// The group leader.
     pub leader: MemberId,
-    /// The leader keeps the assignment that it finds (KIP-814).
+    /// The leader must keep the existing assignment (KIP-814).
     pub skip_assignment: bool,
-    /// All members, for the leader alone.
+    /// All members. Empty unless the recipient is the leader.
     pub members: Vec<JoinedMember>,
 }
 
-/// A refused JoinGroup.
+/// A rejected JoinGroup.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinRefused {
     /// The reason.
     pub error: GroupError,
-    /// The member id of the answer: the one to come again with where that is the reason.
+    /// The member ID in the response. With `MEMBER_ID_REQUIRED (79)`, it is the ID to rejoin with.
     pub member_id: Arc<str>,
 }
 
-/// The answer to a JoinGroup.
+/// A JoinGroup response.
 pub type JoinReply = Result<Joined, JoinRefused>;
 
 /// A successful SyncGroup.
@@ -169,44 +169,44 @@ pub type JoinReply = Result<Joined, JoinRefused>;
 pub struct Synced {
     /// The group's protocol type.
     pub protocol_type: Option<Arc<str>>,
-    /// The protocol in force.
+    /// The selected protocol.
     pub protocol_name: Option<Arc<str>>,
-    /// What the member gets.
+    /// The member's assignment.
     pub assignment: Bytes,
 }
 
-/// The answer to a SyncGroup.
+/// A SyncGroup response.
 pub type SyncReply = Result<Synced, GroupError>;
 
 /// The outcome of a request that may have to wait.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Staged<R> {
-    /// Answered.
+    /// The response is ready.
     Now(R),
-    /// Answered later, perhaps by the effects of this very call.
+    /// The response comes in later effects, or in those of this same call.
     Parked(Token),
 }
 
-/// The answer to a parked request.
+/// The response to a parked request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
-    /// Of a JoinGroup.
+    /// A JoinGroup response.
     Join(Token, JoinReply),
-    /// Of a SyncGroup.
+    /// A SyncGroup response.
     Sync(Token, SyncReply),
 }
 
-/// What happened, for the log.
+/// A group event to log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fact {
     /// A rebalance begins.
     Rebalancing {
         /// The generation that ends.
         generation: i32,
-        /// Why.
+        /// The cause of the rebalance.
         reason: String,
     },
-    /// Every member that came back is in the new generation.
+    /// The join phase ended and a new generation began.
     Generation {
         /// Its number.
         generation: i32,
@@ -225,40 +225,40 @@ pub enum Fact {
     },
     /// A member was removed.
     Removed {
-        /// Who.
+        /// The removed member.
         member: MemberId,
-        /// Why.
+        /// The cause of the removal.
         reason: String,
     },
-    /// A static member came back under a new member id.
+    /// A static member rejoined under a new member ID.
     Replaced {
         /// Its group instance id.
         instance_id: Arc<str>,
         /// The id that is fenced now.
         old: MemberId,
-        /// The id of now.
+        /// The new ID.
         new: MemberId,
     },
     /// A leader left members without an assignment.
     Unassigned {
         /// The generation.
         generation: i32,
-        /// How many.
+        /// The number of members without an assignment.
         members: usize,
     },
 }
 
-/// What the caller has to do once the machine has decided.
+/// The actions that the caller must perform after a call to the state machine.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 #[must_use]
 pub struct Effects {
-    /// Parked requests that are answered now.
+    /// Responses to send to parked requests.
     pub answers: Vec<Answer>,
-    /// What to log.
+    /// Events to log.
     pub facts: Vec<Fact>,
 }
 
-/// What of the configuration the machine needs.
+/// Settings for classic groups.
 #[derive(Debug, Clone)]
 pub struct ClassicConfig {
     /// `group.initial.rebalance.delay.ms`.
@@ -269,12 +269,12 @@ pub struct ClassicConfig {
     pub max_session_timeout_ms: u32,
     /// `group.max.size`.
     pub max_size: usize,
-    /// What the members of one group may take in memory, bytes.
+    /// Memory limit for the members of one group, in bytes.
     pub bytes_max: usize,
 }
 
 impl Default for ClassicConfig {
-    /// Kafka's defaults, and a bound that Kafka has not.
+    /// Kafka's defaults, plus a memory limit that Kafka does not have.
     fn default() -> Self {
         Self {
             initial_rebalance_delay_ms: 3_000,

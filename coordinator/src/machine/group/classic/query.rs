@@ -1,4 +1,4 @@
-//! What others may ask of a group.
+//! Queries on a classic group, and validation of offset commits and deletions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ pub struct Described {
     pub state: ClassicState,
     /// `consumer`, `connect`, ...; none if it never had a member.
     pub protocol_type: Option<Arc<str>>,
-    /// The protocol in force, of a stable group alone.
+    /// The selected protocol. It is set only if the group is stable.
     pub protocol_name: Option<Arc<str>>,
     /// Its members.
     pub members: Vec<DescribedMember>,
@@ -30,11 +30,11 @@ pub struct DescribedMember {
     pub instance_id: Option<Arc<str>>,
     /// Client id.
     pub client_id: Arc<str>,
-    /// Where it is.
+    /// The client's address.
     pub client_host: Arc<str>,
-    /// Its metadata for the protocol in force, of a stable group alone.
+    /// Its metadata for the selected protocol. It is empty unless the group is stable.
     pub metadata: Bytes,
-    /// What it was assigned.
+    /// Its assignment.
     pub assignment: Bytes,
 }
 
@@ -71,7 +71,7 @@ impl ClassicGroup {
         self.protocol_type.as_deref() == Some("consumer")
     }
 
-    /// Whether a member consumes `topic`, or may.
+    /// Whether a member subscribes to `topic`. True if the consumers' subscriptions are unknown.
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
         match &self.subscribed {
             Some(topics) => topics.contains(topic),
@@ -79,7 +79,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether it is known which topics the members consume: retention needs to know.
+    /// Whether the members' subscriptions are known, which offset retention requires.
     pub fn knows_subscriptions(&self) -> bool {
         self.subscribed.is_some()
     }
@@ -93,7 +93,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether offsets of the group may be deleted; those of subscribed topics never.
+    /// Checks that the group's offsets may be deleted. The caller must exclude subscribed topics.
     pub fn can_delete_offsets(&self) -> Result<(), GroupError> {
         match self.state {
             ClassicState::Dead => Err(GroupError::GroupIdNotFound),
@@ -103,19 +103,19 @@ impl ClassicGroup {
         }
     }
 
-    /// What the group takes in memory, bytes, about.
+    /// The approximate memory that the group uses, in bytes.
     pub fn bytes(&self) -> usize {
         self.members.bytes()
     }
 
-    /// Whether nothing but its generation would be lost with it: no members, none expected.
+    /// Whether the group has no members or pending members, so only its generation would be lost.
     pub fn can_forget(&self) -> bool {
         let gone = matches!(self.state, ClassicState::Empty | ClassicState::Dead);
         gone && self.pending.is_empty()
     }
 
-    /// Whether the caller may commit offsets. `generation` is negative for a consumer that uses
-    /// the group for its offsets alone.
+    /// Checks that the caller may commit offsets. `generation` is negative for a consumer that uses
+    /// the group only to store offsets.
     pub fn check_commit(&self, caller: Caller<'_>, generation: i32) -> Result<(), GroupError> {
         self.check_member_or_simple(caller, generation)?;
         let simple = is_simple(caller, generation);
@@ -128,13 +128,13 @@ impl ClassicGroup {
         Ok(())
     }
 
-    /// Whether the caller may add offsets to a transaction: also before the generation is
-    /// complete, and also for a producer that names no member.
+    /// Checks that the caller may add offsets to a transaction. Unlike a plain commit, this is
+    /// allowed in CompletingRebalance, and for a producer that names no member.
     pub fn check_txn_commit(&self, caller: Caller<'_>, generation: i32) -> Result<(), GroupError> {
         self.check_member_or_simple(caller, generation)
     }
 
-    /// A commit shows that the member is there: gives it its session timeout again.
+    /// Treats an offset commit as a heartbeat, and restarts the member's session timeout.
     pub fn touch(&mut self, member_id: &str, now: Now) {
         let alive = matches!(
             self.state,
@@ -164,9 +164,9 @@ impl ClassicGroup {
         Ok(())
     }
 
-    /// Whether the caller is the member that it says, and not fenced. An unknown id of a
-    /// static member may have been given out just before a restart and never stored: it is fenced
-    /// only once this process has replaced the member.
+    /// Checks that the caller is a member and is not fenced. An unknown ID of a static member may
+    /// have been issued just before a restart and never stored, so it is fenced only once this
+    /// process has replaced the member.
     pub(super) fn validate(&self, caller: Caller<'_>) -> Result<(), GroupError> {
         if let Some(instance) = caller.instance_id {
             let id = self.members.by_instance(instance);
@@ -191,7 +191,7 @@ impl ClassicGroup {
         }
     }
 
-    /// What the group looks like.
+    /// Describes the group for DescribeGroups.
     pub fn describe(&self) -> Described {
         let stable = self.state == ClassicState::Stable;
         let protocol = self.protocol_name.as_deref().filter(|_| stable);
@@ -212,7 +212,7 @@ impl ClassicGroup {
     }
 }
 
-/// Whether the request is of a consumer outside of membership.
+/// Whether the request comes from a consumer that does not use group membership.
 fn is_simple(caller: Caller<'_>, generation: i32) -> bool {
     generation < 0 && caller.member_id.is_empty() && caller.instance_id.is_none()
 }

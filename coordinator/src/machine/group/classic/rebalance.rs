@@ -1,4 +1,4 @@
-//! Phases: a rebalance begins, members come back or are removed, a generation begins.
+//! The phases of a rebalance: start it, wait for or remove members, and begin a generation.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::{
 use crate::machine::group::{GroupError, Now, subscription};
 
 impl ClassicGroup {
-    /// Does everything whose time has come.
+    /// Fires all expired timers.
     pub fn on_deadline(&mut self, config: &ClassicConfig, now: Now) -> Effects {
         let mut turn = Turn::new(config, now);
         while let Some(key) = self.timers.pop_due(now.mono_ms) {
@@ -25,7 +25,7 @@ impl ClassicGroup {
         turn.effects
     }
 
-    /// Begins a rebalance where one can begin; goes on with the one that is under way otherwise.
+    /// Starts a rebalance, or tries to complete the join phase if one is in progress.
     pub(super) fn rebalance_or_complete(&mut self, reason: String, turn: &mut Turn<'_>) {
         if ClassicState::PreparingRebalance.can_follow(self.state) {
             self.prepare_rebalance(reason, turn);
@@ -66,7 +66,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Ends the join phase if everyone is back. The first one of an empty group lasts its delay.
+    /// Ends the join phase if every member has rejoined. An initial phase waits out its delay.
     pub(super) fn maybe_complete_join(&mut self, turn: &mut Turn<'_>) {
         let preparing = self.state == ClassicState::PreparingRebalance;
         if preparing && self.join_phase == JoinPhase::Rebalance && self.has_all_joined() {
@@ -113,7 +113,7 @@ impl ClassicGroup {
             });
         }
         if !self.members.is_empty() && !self.elect_joined_leader() {
-            // Static members only, and none came back: they stay until their sessions end.
+            // Only static members remain and none has rejoined. Wait for their sessions to expire.
             self.join_phase = JoinPhase::Rebalance;
             self.timers.set(
                 TimerKey::Join,
@@ -125,7 +125,7 @@ impl ClassicGroup {
         self.begin_generation(turn);
     }
 
-    /// Makes a member lead that is there to assign; false if there is none.
+    /// Ensures that the leader has rejoined, electing another if needed. False if no member has.
     fn elect_joined_leader(&mut self) -> bool {
         let leader = self.leader.as_ref();
         let leader = leader.and_then(|id| self.members.get(id.as_str()));
@@ -176,7 +176,7 @@ impl ClassicGroup {
         );
     }
 
-    /// Topics of the members' metadata for the protocol in force; `None` where it is not known.
+    /// The topics in the members' metadata for the selected protocol, or `None` if unknown.
     pub(super) fn subscribed_topics(&self) -> Option<BTreeSet<String>> {
         if !self.uses_consumer_protocol() {
             return None;
@@ -213,7 +213,7 @@ impl ClassicGroup {
             return;
         }
         let member = self.members.get(id.as_str());
-        // A member that is parked gets a new deadline with its answer.
+        // A member with a parked request gets a new deadline with its response.
         if member.is_none_or(Member::has_satisfied_heartbeat) {
             return;
         }
@@ -229,14 +229,14 @@ impl ClassicGroup {
         }
     }
 
-    /// When someone is gone whom a join phase waited for, also the first one of a group ends.
+    /// Like `maybe_complete_join`, but also ends an initial phase. Used after a member expires.
     fn maybe_complete_any_join(&mut self, turn: &mut Turn<'_>) {
         if self.state == ClassicState::PreparingRebalance && self.has_all_joined() {
             self.complete_join(turn);
         }
     }
 
-    /// Removes a member or a pending one. Who waits is answered as a stranger.
+    /// Removes a member or pending member. Its parked requests get `UNKNOWN_MEMBER_ID (25)`.
     pub(super) fn remove(&mut self, id: &str, turn: &mut Turn<'_>) {
         let id = MemberId::from(id);
         self.refuse_parked(&id, GroupError::UnknownMemberId, "".into(), turn);
@@ -249,7 +249,7 @@ impl ClassicGroup {
         self.timers.cancel(TimerKey::Session(id));
     }
 
-    /// Answers what a member waits in with `error`; `told` is the member id of a join's answer.
+    /// Rejects a member's parked requests with `error`. A JoinGroup response carries the ID `told`.
     pub(super) fn refuse_parked(
         &mut self,
         id: &MemberId,
@@ -270,7 +270,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Answers everyone who waits for an assignment: with it, or with `error` and no assignment.
+    /// Responds to every parked SyncGroup. With `error`, it also clears all assignments.
     pub(super) fn propagate(&mut self, error: Option<GroupError>, turn: &mut Turn<'_>) {
         for id in self.members.ids() {
             if error.is_some() {
@@ -291,7 +291,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Gives a member its session timeout again.
+    /// Restarts a member's session timeout.
     pub(super) fn restart_session(&mut self, id: &str, now: Now) {
         if let Some(member) = self.members.get(id) {
             let key = TimerKey::Session(member.id.clone());

@@ -14,7 +14,7 @@ use super::{
 use crate::machine::group::{GroupError, Now};
 
 impl ClassicGroup {
-    /// A member asks for its assignment; the leader brings everyone's.
+    /// Handles SyncGroup: returns the member's assignment. The leader's request supplies them all.
     pub fn sync(
         &mut self,
         config: &ClassicConfig,
@@ -29,7 +29,7 @@ impl ClassicGroup {
         (staged, turn.effects)
     }
 
-    /// How many bytes more the members take with what the leader brings, about.
+    /// The approximate number of bytes that the leader's assignments add.
     pub fn sync_growth(&self, sync: &Sync<'_>) -> usize {
         let brought = sync.assignments.iter();
         let brought: usize = brought.map(|(_, assignment)| assignment.len()).sum();
@@ -125,7 +125,7 @@ impl ClassicGroup {
         }
     }
 
-    /// A member is there.
+    /// Handles Heartbeat, which restarts the member's session timeout.
     pub fn heartbeat(
         &mut self,
         caller: Caller<'_>,
@@ -146,7 +146,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Members leave, or are removed; an outcome for each, in order.
+    /// Handles LeaveGroup. Returns one result per member, in request order.
     pub fn leave(
         &mut self,
         config: &ClassicConfig,

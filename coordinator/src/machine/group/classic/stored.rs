@@ -1,4 +1,4 @@
-//! The last completed generation of a group, which the next coordinator continues with.
+//! The last completed generation of a group, from which the next coordinator resumes.
 
 use std::sync::Arc;
 
@@ -59,8 +59,8 @@ impl ClassicGroup {
         members.map(|member| (self.stored(member), &*member.protocols))
     }
 
-    /// Continues what a consumer group leaves, with a rebalance. That generation is not one to
-    /// store, because some partitions have no owner in it.
+    /// Builds a classic group from a downgraded consumer group, and starts a rebalance. The initial
+    /// generation must not be stored, because some partitions have no owner in it.
     pub(crate) fn resume(from: Generation, config: &ClassicConfig, now: Now) -> (Self, Effects) {
         let (mut group, mut turn) = (Self::new(now), Turn::new(config, now));
         group.restore(&Arc::new(from), &"consumer".into(), None, now);
@@ -84,7 +84,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Takes the current generation as the completed one. The group is Stable or Empty.
+    /// Records the current generation as completed. The group must be Stable or Empty.
     pub(super) fn complete(&mut self) {
         let members = self.members.iter().map(|member| self.stored(member));
         let mut members: Vec<_> = members.collect();
@@ -99,8 +99,8 @@ impl ClassicGroup {
         }));
     }
 
-    /// Continues a stored generation in a group that is new. Each member gets a whole session
-    /// timeout. With `empty_since_ms` the group has been empty since then.
+    /// Restores a stored generation into a new group. Each member gets a full session timeout. If
+    /// `empty_since_ms` is set, the group has been empty since then.
     pub(crate) fn restore(
         &mut self,
         stored: &Arc<Generation>,

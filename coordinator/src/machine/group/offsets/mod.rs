@@ -1,13 +1,13 @@
 //! The offsets of one group.
 //!
-//! [`OffsetBook`] has two tables: the *durable* one, which OffsetFetch sees, and the one *ahead* of
-//! it, to which every prepared change has been applied. A write takes the table ahead as its image;
-//! when it is known to be durable, that image becomes the durable table. So any number of changes
-//! share one write, and nothing is visible before it is durable.
+//! [`OffsetBook`] has two tables: the *durable* one, which OffsetFetch reads, and the one *ahead*
+//! of it, which includes every prepared change. A write takes a snapshot of the ahead table, called
+//! an *image*, which becomes the durable table when the write succeeds. Any number of changes thus
+//! share one write, and none is visible before it is durable (INV-G2).
 //!
-//! A write that certainly did not happen drops every change that was prepared meanwhile. After one
-//! that may have happened nothing is decided until the file was read again and, because a sync that
-//! failed once proves nothing later, written again with what was read.
+//! A write that definitely failed discards all prepared changes. After a write with an unknown
+//! outcome, no change is accepted until the file has been read and rewritten. The rewrite is needed
+//! because after one failed fsync, a later successful one does not prove durability.
 
 mod retention;
 mod size;
@@ -32,7 +32,7 @@ pub(crate) use size::text as json_len;
 pub use table::{Applied, Committed, NewOffset, OffsetTable, StagedOffset, StagedTxn, TableParts};
 pub use txn::{Decided, NewTxn, StageError, TxnEnd, TxnNumber};
 
-/// Number of a prepared change within a book, from 1. It is not stored.
+/// The sequence number of a prepared change, starting at 1. It is not stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Change(pub u64);
 
@@ -42,56 +42,56 @@ pub enum PrepareError {
     /// The outcome of an earlier write is not known yet; retriable.
     #[error("the outcome of an earlier write is still unknown")]
     Unsettled,
-    /// The group's file would become too long.
+    /// The group's file would exceed its size limit.
     #[error("the group's offsets and metadata would exceed the file size limit")]
     TooLarge,
 }
 
-/// What is known of the group's file.
+/// How the group's file relates to the durable table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Standing {
     /// It was not read yet.
     Unread,
     /// It holds the durable table.
     Settled,
-    /// A write may have happened: it must be read.
+    /// A write had an unknown outcome, so the file must be read.
     MustRead,
-    /// It was read, and is to be written again before anything is decided or shown.
+    /// The file was reread, and must be rewritten before offsets are changed or served.
     MustWrite,
 }
 
-/// What a commit says besides its offsets.
+/// The context of an offset commit.
 #[derive(Debug, Clone, Default)]
 pub struct CommitFacts {
     /// The time, ms since the Unix epoch.
     pub now_ms: i64,
     /// How long the client wants the offsets kept (OffsetCommit v2-4).
     pub retention_ms: Option<i64>,
-    /// The group's members, where it has or had any.
+    /// The group's membership summary.
     pub membership: Membership,
 }
 
-/// What one partition of a group has.
+/// The result of fetching one partition's offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fetched<'a> {
     /// A committed offset.
     Committed(&'a Committed),
-    /// None.
+    /// No offset is committed.
     None,
-    /// An open transaction has an offset of it, and the client wants stable ones.
+    /// An open transaction has staged an offset for it, and the client requires stable offsets.
     Unstable,
 }
 
 /// The content of a write.
 #[derive(Debug, Clone)]
 pub struct Image {
-    /// What is to be written.
+    /// The table to write.
     pub table: Arc<OffsetTable>,
     /// The last change that is in it.
     pub change: Change,
 }
 
-/// The offsets of one group.
+/// The durable offsets of one group, and its prepared changes.
 #[derive(Debug, Clone)]
 pub struct OffsetBook {
     durable: Arc<OffsetTable>,
@@ -129,27 +129,27 @@ impl OffsetBook {
         }
     }
 
-    /// What is durable.
+    /// The durable table.
     pub fn durable(&self) -> &OffsetTable {
         &self.durable
     }
 
-    /// What is durable, to be kept: later changes make another table.
+    /// A shared snapshot of the durable table, which later changes do not affect.
     pub fn durable_table(&self) -> Arc<OffsetTable> {
         Arc::clone(&self.durable)
     }
 
-    /// What will be durable if every prepared change is.
+    /// The durable table with all prepared changes applied.
     pub fn ahead(&self) -> &OffsetTable {
         &self.ahead
     }
 
-    /// What the group takes, bytes, at most: what is durable or what is ahead, whichever is more.
+    /// An upper bound on the group's size in bytes: the larger of the two tables.
     pub fn bytes(&self) -> usize {
         self.durable.bytes.max(self.ahead.bytes)
     }
 
-    /// How many bytes more the group takes with these offsets, at most.
+    /// An upper bound on the bytes that committing these offsets adds.
     pub fn growth(&self, offsets: &[NewOffset]) -> usize {
         size::growth(offsets, |new| {
             let known = self.ahead.get(&new.topic, new.partition)?;
@@ -157,12 +157,12 @@ impl OffsetBook {
         })
     }
 
-    /// Whether the book can be decided on and shown.
+    /// Whether the file is known to match the durable table, so offsets can be changed and served.
     pub fn is_settled(&self) -> bool {
         self.standing == Standing::Settled
     }
 
-    /// Whether nothing is known of the group yet.
+    /// Whether the group's file has never been read.
     pub fn is_unread(&self) -> bool {
         self.standing == Standing::Unread
     }
@@ -181,13 +181,13 @@ impl OffsetBook {
         }
     }
 
-    /// Whether `change` is durable, or was dropped: a caller that waits hears which.
+    /// Whether `change` is durable or was discarded. Only its waiters learn which.
     pub fn is_concluded(&self, change: Change) -> bool {
         self.is_settled() && change <= self.concluded
     }
 
-    /// A change that makes the file at most `grows` bytes longer. Where that fits there is nothing
-    /// to be undone, and the table ahead is copied once a write: while the durable one shares it.
+    /// Prepares a change that adds at most `grows` bytes. If that fits, no rollback copy is needed,
+    /// so the ahead table is copied only once per write, while it is shared.
     fn change_by(
         &mut self,
         grows: usize,
@@ -213,7 +213,7 @@ impl OffsetBook {
         Ok(self.prepared)
     }
 
-    /// A change that may be too large: what was before is kept until that is known.
+    /// Prepares a change, and rolls it back if it exceeds the size limit.
     fn change(
         &mut self,
         apply: impl FnOnce(&mut OffsetTable) -> Result<(), PrepareError>,
@@ -243,7 +243,7 @@ impl OffsetBook {
         Ok(self.prepared)
     }
 
-    /// What a repeated or empty change waits for: everything that it was decided on.
+    /// The change that a duplicate or no-op request must wait for: the last one it could observe.
     ///
     /// # Errors
     /// [`PrepareError::Unsettled`].
@@ -255,7 +255,7 @@ impl OffsetBook {
         }
     }
 
-    /// Prepares a commit of offsets. A deleted group begins anew.
+    /// Prepares an offset commit. This recreates a deleted group.
     pub fn commit(
         &mut self,
         offsets: Vec<NewOffset>,
@@ -297,8 +297,8 @@ impl OffsetBook {
         })
     }
 
-    /// Prepares the removal of everything of topics that are `gone`: by name, and by the id that it
-    /// had, where that is known.
+    /// Prepares the removal of all offsets of deleted topics. `gone` receives each topic's name and
+    /// its ID at commit time, if known.
     pub fn purge(
         &mut self,
         gone: impl Fn(&str, Option<Uuid>) -> bool,
@@ -321,8 +321,8 @@ impl OffsetBook {
         })
     }
 
-    /// Prepares the deletion of the whole group, staged offsets too. What is decided stays so: an
-    /// offset of a transaction that has ended may still be under way.
+    /// Prepares the deletion of the group, including staged offsets. Transaction decisions are
+    /// kept, because a TxnOffsetCommit of an ended transaction may still be in flight.
     pub fn delete_group(&mut self) -> Result<Change, PrepareError> {
         if self.ahead.is_nothing() {
             return self.unchanged();
@@ -338,9 +338,9 @@ impl OffsetBook {
         })
     }
 
-    /// Prepares that the group is there, also without offsets: its members must be known as
-    /// strangers to it after a restart, not as members of no group. `None`: it is there, or it
-    /// can't be noted now.
+    /// Prepares a record that the group exists, even without offsets, so that after a restart its
+    /// members are unknown members of an existing group. Returns `None` if that is already recorded
+    /// or cannot be recorded now.
     pub fn begin(&mut self, membership: &Membership) -> Option<Change> {
         if !self.ahead.deleted && membership.is_in(&self.ahead) {
             return None;
@@ -353,8 +353,9 @@ impl OffsetBook {
         begun.ok()
     }
 
-    /// Prepares that the time since when the group is empty outlives a restart. `None`: it has
-    /// been noted, or there is nothing to note it for.
+    /// Prepares a write of the membership summary, so that the time when the group became empty
+    /// survives a restart. Returns `None` if it is unchanged, the group has no offsets, or it
+    /// cannot be recorded now.
     pub fn note_membership(&mut self, membership: &Membership) -> Option<Change> {
         let nothing = self.ahead.deleted || self.ahead.has_no_offsets();
         if nothing || membership.is_in(&self.ahead) {
@@ -367,8 +368,8 @@ impl OffsetBook {
         noted.ok()
     }
 
-    /// Prepares that a completed generation outlives a restart, unless it is stored already or the
-    /// group does not exist.
+    /// Prepares a write of a completed generation, unless it is already stored or the group does
+    /// not exist.
     pub(crate) fn note_generation(&mut self, generation: &Arc<Generation>, members: &Membership) {
         if self.ahead.is_nothing() || self.ahead.generation.as_ref() == Some(generation) {
             return;
@@ -377,12 +378,12 @@ impl OffsetBook {
             members.note_in(table);
             (table.generation, table.roster) = (Some(generation.clone()), None);
         });
-        // While the book is unsettled no SyncGroup succeeds, and the next one comes here again.
+        // While the book is unsettled no SyncGroup succeeds, and the next one retries this.
         noted.map(drop).unwrap_or_default();
     }
 
-    /// Prepares that the file has this state of a consumer group. Returns the change that a
-    /// response must wait for. An empty group does not bring a deleted one back.
+    /// Prepares a write of a consumer group's state. Returns the change that a response must wait
+    /// for. An empty roster does not recreate a deleted group.
     pub(crate) fn note_roster(
         &mut self,
         roster: &Arc<Roster>,
@@ -402,7 +403,7 @@ impl OffsetBook {
         })
     }
 
-    /// What a partition has. `standing` says whether the topic of a name and id is still there.
+    /// Reads a partition's durable offset. `standing` checks that its topic still exists.
     pub fn fetch(
         &self,
         topic: &str,
@@ -429,15 +430,15 @@ impl OffsetBook {
         })
     }
 
-    /// The image is durable.
+    /// Records that the image is durable.
     pub fn written(&mut self, image: &Image) {
         self.durable = image.table.clone();
         self.concluded = self.concluded.max(image.change);
         self.standing = Standing::Settled;
     }
 
-    /// The write of an image certainly did not happen: what was prepared, also behind it, is
-    /// dropped. Every change up to the returned one is concluded.
+    /// Records a write that definitely failed, and discards all prepared changes, including those
+    /// after the image. Returns the last concluded change.
     pub fn not_written(&mut self) -> Change {
         if self.standing == Standing::Settled {
             self.drop_prepared();
@@ -445,8 +446,8 @@ impl OffsetBook {
         self.concluded
     }
 
-    /// The write of an image may have happened. Every change up to the returned one is concluded,
-    /// in an unknown way.
+    /// Records a write with an unknown outcome. Every change up to the returned one may or may not
+    /// be durable.
     pub fn maybe_written(&mut self) -> Change {
         self.drop_prepared();
         self.standing = Standing::MustRead;
@@ -458,7 +459,7 @@ impl OffsetBook {
         self.concluded = self.prepared;
     }
 
-    /// The file was read.
+    /// Installs the table that was read from the file.
     pub fn reloaded(&mut self, table: OffsetTable) {
         self.standing = match self.standing {
             Standing::Unread => Standing::Settled,
@@ -469,12 +470,12 @@ impl OffsetBook {
         self.ahead = self.durable.clone();
     }
 
-    /// Whether nothing shows that there is a group, and nothing is to be written.
+    /// Whether the group has no stored state and nothing to write.
     pub fn is_blank(&self) -> bool {
         self.durable.is_nothing() && self.is_settled() && !self.must_write()
     }
 
-    /// Whether decided transactions are remembered: what comes late of them must be refused.
+    /// Whether any transaction decisions are recorded. They are needed to reject late commits.
     pub fn remembers(&self) -> bool {
         !self.durable.applied.is_empty() || !self.ahead.applied.is_empty()
     }

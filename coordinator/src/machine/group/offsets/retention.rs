@@ -1,8 +1,9 @@
-//! When offsets expire.
+//! Offset expiration.
 //!
-//! A group that had members and has none: after the period since it became empty. A group that
-//! never had members: after the period since each commit. A stable group: offsets of topics that it
-//! is not subscribed to, after the period since their commit. Never where a transaction is open.
+//! In an empty group that once had members, the retention period starts when it became empty. In a
+//! group that never had members, it starts at each commit. In a stable group, only offsets of
+//! unsubscribed topics expire, counted from their commit. A partition with a staged offset never
+//! expires.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,24 +11,24 @@ use std::sync::Arc;
 use super::table::{Committed, OffsetTable};
 use super::{Change, OffsetBook, PrepareError, size};
 
-/// What the file keeps of a group's members.
+/// The membership summary that is stored in the group's file.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Membership {
     /// Protocol type of the members; `None` when it is not known to have had any.
     pub protocol_type: Option<Arc<str>>,
-    /// Since when there are none, ms since the Unix epoch; `None` while there are.
+    /// When the group became empty, ms since the Unix epoch; `None` while it has members.
     pub empty_since_ms: Option<i64>,
 }
 
 impl Membership {
-    /// Whether a table says the same. Nothing known changes nothing.
+    /// Whether the table already records this summary. An unknown membership always matches.
     pub(super) fn is_in(&self, table: &OffsetTable) -> bool {
         self.protocol_type.is_none()
             || (self.protocol_type == table.protocol_type
                 && self.empty_since_ms == table.empty_since_ms)
     }
 
-    /// How many bytes more a table takes with it, at most.
+    /// An upper bound on the bytes that this summary adds to a table.
     pub(super) fn bytes(&self) -> usize {
         size::of_protocol_type(self.protocol_type.as_deref())
     }
@@ -40,10 +41,10 @@ impl Membership {
     }
 }
 
-/// The group as retention sees it.
+/// The group state that determines which offsets can expire.
 #[derive(Debug, Clone, Copy)]
 pub enum Retention<'a> {
-    /// It had members and has none since then, ms since the Unix epoch.
+    /// It had members, and has been empty since this time, in ms since the Unix epoch.
     EmptySince(i64),
     /// It never had members.
     Simple,
@@ -54,7 +55,7 @@ pub enum Retention<'a> {
 }
 
 impl OffsetBook {
-    /// The keys that have expired, from what is ahead.
+    /// The partitions whose offsets have expired in the ahead table.
     pub fn expired(
         &self,
         now_ms: i64,
@@ -86,8 +87,8 @@ impl OffsetBook {
         keys
     }
 
-    /// Prepares the removal of what has expired; a group without members and offsets goes. `None`:
-    /// nothing has expired.
+    /// Prepares the removal of expired offsets, and deletes a group that is left without members or
+    /// offsets. Returns `None` if nothing has expired.
     pub fn expire(
         &mut self,
         now_ms: i64,
@@ -107,7 +108,7 @@ impl OffsetBook {
         Ok(Some(change))
     }
 
-    /// Whether a group that is there has nothing: no offset, and no transaction to remember.
+    /// Whether the group exists but has no offsets and no recorded transaction decisions.
     fn is_hollow(&self) -> bool {
         let table = self.ahead();
         let nothing = table.has_no_offsets() && table.applied().is_empty();

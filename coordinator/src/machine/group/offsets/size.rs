@@ -1,14 +1,14 @@
-//! Upper bounds of what parts of a table take in the group's file, so that a change that would
-//! make the file too long to be read again is refused before it is prepared.
+//! Upper bounds on the size of table entries in the group's file. They let a change be rejected
+//! before it makes the file too large to read back.
 
 use std::sync::Arc;
 
 use super::table::{NewOffset, OffsetTable, StagedTxn};
 
-/// Longest file that a table may become, bytes.
+/// Maximum size of a table in its file, in bytes.
 pub const BYTES_MAX: usize = 64 << 20;
-/// Longest file that a decision may make, bytes: one of a transaction that has nothing staged adds
-/// its record, also to a table that takes no more offsets.
+/// The size limit for transaction decisions, in bytes. It is higher because a transaction that
+/// staged nothing must still record its decision in a full table.
 pub(super) const DECIDED_BYTES_MAX: usize = BYTES_MAX + BYTES_MAX / 4;
 
 /// Digits, quotes, separators and field names of one entry, in all maps together.
@@ -28,19 +28,18 @@ pub(crate) fn text(text: &str) -> usize {
     text.chars().map(one).sum()
 }
 
-/// Key in up to six maps, and the metadata.
+/// The size of a committed offset: its key in up to six maps, plus its metadata.
 pub(super) fn of_committed(topic: &str, metadata: &str) -> usize {
     ENTRY + 6 * (text(topic) + 16) + text(metadata)
 }
 
-/// Of offsets that are committed or staged, with the ids of their topics.
+/// The size of new committed or staged offsets, including their topic IDs.
 pub(super) fn of_new(offsets: &[NewOffset]) -> usize {
     let one = |new: &NewOffset| of_committed(&new.topic, &new.metadata) + of_topic_id(&new.topic);
     offsets.iter().map(one).sum()
 }
 
-/// How many bytes more offsets take, committed or staged, than those whose place they take, which
-/// have the metadata `before`.
+/// The bytes that `offsets` add. `before` returns the metadata of the offset that each replaces.
 pub(super) fn growth<'a>(
     offsets: &[NewOffset],
     before: impl Fn(&NewOffset) -> Option<&'a Arc<str>>,
@@ -55,7 +54,7 @@ pub(super) fn growth<'a>(
     offsets.iter().map(one).sum()
 }
 
-/// As it will be when it is committed: the end of a transaction must fit into the file.
+/// A staged offset counts at its committed size, so that the commit always fits in the file.
 pub(super) fn of_staged(topic: &str, metadata: &str) -> usize {
     of_committed(topic, metadata)
 }
@@ -68,12 +67,12 @@ pub(super) fn of_protocol_type(protocol_type: Option<&str>) -> usize {
     protocol_type.map_or(0, text)
 }
 
-/// Of an open transaction without its offsets, with the record of its decision.
+/// The size of an open transaction without its offsets, including its future decision record.
 pub(super) fn of_txn_alone(transactional_id: &str) -> usize {
     ENTRY + APPLIED + text(transactional_id)
 }
 
-/// With the record of its decision.
+/// The size of an open transaction, including its offsets and future decision record.
 pub(super) fn of_txn(txn: &StagedTxn) -> usize {
     let offsets = txn.offsets.iter().flat_map(|(topic, partitions)| {
         partitions
@@ -83,7 +82,7 @@ pub(super) fn of_txn(txn: &StagedTxn) -> usize {
     of_txn_alone(&txn.transactional_id) + offsets.sum::<usize>()
 }
 
-/// The bound of a whole table, by looking at all of it.
+/// Computes the bound for a whole table by scanning it.
 pub(super) fn of_table(table: &OffsetTable) -> usize {
     let committed = table.committed.iter().flat_map(|(topic, partitions)| {
         partitions

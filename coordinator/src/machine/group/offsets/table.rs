@@ -1,4 +1,4 @@
-//! What a group's offsets are at one moment, and how each change alters them.
+//! A snapshot of a group's offsets, and the operations that modify it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,9 +22,9 @@ pub struct Committed {
     pub metadata: Arc<str>,
     /// When it was committed, ms since the Unix epoch; `None` on older volumes.
     pub commit_ms: Option<i64>,
-    /// When it expires, where the client said so (OffsetCommit v2-4), ms since the Unix epoch.
+    /// The expiry time, if the client set a retention (OffsetCommit v2-4), ms since the Unix epoch.
     pub expire_ms: Option<i64>,
-    /// Number of its commit within the group; `None` on older volumes, and lower than any.
+    /// Its commit number within the group. `None`, on older volumes, is lower than any number.
     pub seq: Option<u64>,
 }
 
@@ -66,7 +66,7 @@ impl StagedTxn {
 /// The last decided transaction of a producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Applied {
-    /// Epoch of its records; `None` on older volumes, where its number alone says what is decided.
+    /// The epoch of its records. `None` on older volumes, where only `txn_seq` is compared.
     pub epoch: Option<ProducerEpoch>,
     /// Number of the transaction.
     pub txn_seq: u64,
@@ -115,13 +115,13 @@ pub struct OffsetTable {
     pub(crate) generation: Option<Arc<Generation>>,
     /// The state of a consumer group, instead of `generation`. It is not in `bytes` either.
     pub(crate) roster: Option<Arc<Roster>>,
-    /// The group was deleted: there is nothing else.
+    /// The group was deleted, and all other fields are empty.
     pub(super) deleted: bool,
     /// Upper bound of the file's length, bytes.
     pub(super) bytes: usize,
 }
 
-/// The parts of a table, as a file has them.
+/// The fields of a table, as read from a file.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TableParts {
     /// Committed offsets by topic and partition.
@@ -136,7 +136,7 @@ pub struct TableParts {
     pub next_seq: u64,
     /// Protocol type of the group's last members; `None` for a group that never had members.
     pub protocol_type: Option<Arc<str>>,
-    /// Since when the group has no members, ms since the Unix epoch.
+    /// When the group became empty, ms since the Unix epoch.
     pub empty_since_ms: Option<i64>,
     /// The group was deleted.
     pub deleted: bool,
@@ -199,7 +199,7 @@ impl OffsetTable {
         self.protocol_type.as_ref()
     }
 
-    /// Since when the group has no members, ms since the Unix epoch, as far as it was written.
+    /// The recorded time at which the group became empty, ms since the Unix epoch.
     pub fn empty_since_ms(&self) -> Option<i64> {
         self.empty_since_ms
     }
@@ -214,8 +214,8 @@ impl OffsetTable {
         self.committed.is_empty() && self.staged.is_empty()
     }
 
-    /// Whether nothing shows that there is a group: it never had an offset or a member, or was
-    /// deleted. Decided transactions may be remembered all the same.
+    /// Whether the group never had an offset or a member, or was deleted. The table may still
+    /// record transaction decisions.
     pub fn is_nothing(&self) -> bool {
         let never = self.next_seq == 0 && self.protocol_type.is_none();
         self.deleted || (self.has_no_offsets() && never)
@@ -231,7 +231,7 @@ impl OffsetTable {
         self.committed.get(topic)?.get(&partition)
     }
 
-    /// Whether an open transaction has an offset of this partition.
+    /// Whether an open transaction has staged an offset for this partition.
     pub fn is_staged(&self, topic: &str, partition: i32) -> bool {
         let has = |txn: &StagedTxn| {
             let partitions = txn.offsets.get(topic);
@@ -246,8 +246,7 @@ impl OffsetTable {
         seq
     }
 
-    /// Binds a name to the topic that has it now. What another topic of that name left is gone:
-    /// a name is not an identity.
+    /// Binds a topic name to its current ID, dropping the offsets of an earlier topic of that name.
     pub(super) fn bind(&mut self, topic: &Arc<str>, id: Uuid) {
         match self.topic_ids.get(topic) {
             Some(known) if *known == id => return,
@@ -268,7 +267,7 @@ impl OffsetTable {
         }
     }
 
-    /// Removes a committed offset; the topic's id goes with the last.
+    /// Removes a committed offset, and the topic's ID along with its last offset.
     pub(super) fn remove(&mut self, topic: &str, partition: i32) -> bool {
         let Some(partitions) = self.committed.get_mut(topic) else {
             return false;
@@ -346,7 +345,7 @@ impl OffsetTable {
         self.protocol_type = protocol_type;
     }
 
-    /// Drops everything of a topic, committed and staged. Whether there was anything.
+    /// Drops a topic's committed and staged offsets. Returns whether there were any.
     pub(super) fn drop_topic(&mut self, topic: &str) -> bool {
         let mut found = false;
         for (_, old) in self.committed.remove(topic).into_iter().flatten() {
@@ -364,7 +363,7 @@ impl OffsetTable {
         found
     }
 
-    /// An id without offsets protects nothing.
+    /// Drops a topic's ID once no offset refers to it.
     pub(super) fn forget_unused(&mut self, topic: &str) {
         let staged = |txn: &StagedTxn| txn.offsets.contains_key(topic);
         let used = self.committed.contains_key(topic) || self.staged.values().any(staged);

@@ -1,8 +1,8 @@
 //! Offsets that are committed with a transaction.
 //!
-//! Staged offsets are invisible until the transaction is decided. A decision is one change: per
-//! partition the staged offset wins only over one that was committed before it, by commit number,
-//! and the number of the transaction is kept, so that a repeat changes nothing.
+//! Staged offsets are invisible until the transaction is decided. A decision is one atomic change.
+//! A staged offset replaces a committed one only if its commit number is higher. The transaction's
+//! number is recorded, so a duplicate decision changes nothing.
 
 use std::collections::BTreeMap;
 
@@ -33,9 +33,8 @@ impl NewTxn {
     }
 }
 
-/// Which transaction of a producer. Of two the one with the higher epoch is the later: numbers grow
-/// within an epoch, but a slot that was repaired from an older file counts some again, and then
-/// under epochs that are higher.
+/// Identifies and orders a producer's transactions. The epoch is compared first: numbers grow
+/// within an epoch, but a slot repaired from an older file reuses some under higher epochs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TxnNumber {
     /// The epoch of its records.
@@ -56,25 +55,25 @@ impl TxnNumber {
 pub struct TxnEnd {
     /// Its producer.
     pub producer_id: ProducerId,
-    /// Which of its transactions.
+    /// The transaction.
     pub number: TxnNumber,
-    /// COMMIT, or ABORT.
+    /// True to commit, false to abort.
     pub commit: bool,
 }
 
 /// Why offsets were not staged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum StageError {
-    /// See there.
+    /// The change could not be prepared.
     #[error(transparent)]
     Prepare(#[from] PrepareError),
-    /// The transaction has ended here.
+    /// The transaction has already ended in this group.
     #[error("the transaction has already ended")]
     Decided,
-    /// A later session of the producer has staged.
+    /// A newer epoch of the producer has staged offsets.
     #[error("a newer epoch of the producer has pending offsets in the group")]
     StaleEpoch,
-    /// The producer's transaction before is not decided here yet; retriable.
+    /// The producer's previous transaction is not decided in this group yet; retriable.
     #[error("the producer's previous transaction is still pending in the group")]
     EarlierOpen,
     /// A topic was deleted while the request waited: nothing is staged.
@@ -82,7 +81,7 @@ pub enum StageError {
     TopicGone,
 }
 
-/// What became of a decision.
+/// The result of applying a transaction's decision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Decided {
     /// It takes effect with this change, which may be an earlier one.
@@ -92,8 +91,8 @@ pub enum Decided {
 }
 
 impl OffsetBook {
-    /// How many bytes more the group takes with these offsets staged, at most: they are kept beside
-    /// what is committed, and take the place of what the same transaction has staged.
+    /// An upper bound on the bytes that staging these offsets adds. They are stored in addition to
+    /// committed offsets, and replace those that the same transaction has already staged.
     pub fn staged_growth(&self, txn: &NewTxn, offsets: &[NewOffset]) -> usize {
         let open = self.ahead.staged.get(&txn.producer_id);
         let open = open.filter(|open| open.number() == txn.number());
@@ -105,9 +104,9 @@ impl OffsetBook {
         alone + grows
     }
 
-    /// Prepares offsets of an open transaction. What is staged of a lower epoch is dropped: nothing
-    /// begins before the decision on the transaction before is durable, so it is of one that the
-    /// coordinator knows nothing of any more, its slot having been repaired.
+    /// Stages offsets for an open transaction, dropping any staged under a lower epoch. A
+    /// transaction begins only after the previous one's decision is durable (INV-T2), so such
+    /// offsets belong to a transaction that the coordinator lost when its slot was repaired.
     pub fn stage(
         &mut self,
         txn: &NewTxn,
@@ -138,10 +137,9 @@ impl OffsetBook {
         Ok(change?)
     }
 
-    /// Prepares the end of a transaction: its staged offsets become committed, or are dropped, as
-    /// are those of a lower epoch. A transaction that is decided already changes nothing. One that
-    /// has staged nothing is remembered, also by a group that is deleted or never was: what it
-    /// stages comes too late.
+    /// Prepares the end of a transaction: commits or drops its staged offsets, and drops any of a
+    /// lower epoch. A duplicate changes nothing. The decision is recorded even if nothing is staged
+    /// or the group does not exist, so that a late TxnOffsetCommit is rejected.
     pub fn decide(&mut self, end: TxnEnd, now_ms: i64) -> Result<Decided, PrepareError> {
         let (id, number) = (end.producer_id, end.number);
         if self.has_applied(id, number) {
@@ -174,8 +172,8 @@ impl OffsetBook {
         last.is_some_and(|last| last.covers(number))
     }
 
-    /// Prepares that decisions are forgotten that are older than a producer id lives. `None`: there
-    /// are none.
+    /// Prepares the removal of decisions from before `before_ms`, the cutoff for producer ID
+    /// expiration. Returns `None` if no change was prepared.
     pub fn forget_decisions(&mut self, before_ms: i64) -> Option<Change> {
         let old = |(id, last): (&ProducerId, &Applied)| {
             let open = self.ahead.staged.contains_key(id);
@@ -203,7 +201,7 @@ impl OffsetBook {
 
 fn stage_in(table: &mut OffsetTable, txn: &NewTxn, offsets: Vec<NewOffset>) {
     let seq = table.take_seq();
-    // A topic of an earlier life of a name takes what was staged for it along.
+    // Bind first: for a recreated topic, this also drops offsets staged for the old one.
     for new in &offsets {
         table.bind(&new.topic, new.topic_id);
     }
