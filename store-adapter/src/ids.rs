@@ -1,4 +1,4 @@
-//! Identifiers, in Kafka's own terms. No bare integer crosses a function boundary for these.
+//! Newtypes for identifiers, epochs and sequence numbers, so that they cannot be mixed up.
 
 use std::fmt;
 use std::str::FromStr;
@@ -25,7 +25,7 @@ impl BrokerId {
     }
 }
 
-/// A log's identity: topic id and partition. Never the name: a name is not an identity.
+/// Identifies a log by topic ID and partition. Topic names are not used: they can be reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct LogId {
     /// Topic id (KIP-516).
@@ -40,7 +40,7 @@ impl fmt::Display for LogId {
     }
 }
 
-/// The epoch of a partition's leadership, as in the assignment. Only grows.
+/// A partition's leader epoch, from the assignment. It never decreases.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct LeaderEpoch(pub u32);
 
@@ -73,18 +73,18 @@ impl Sequence {
     }
 }
 
-/// The epoch by which an area of the volume is owned; totally ordered, written
-/// `<assignment>.<instance>` in file names.
+/// The epoch of an area's owner, which fences all lower epochs. It is totally ordered, and written
+/// as `<assignment>.<instance>` in file names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
 pub struct OwnerEpoch {
-    /// The epoch that the assignment gives; 0 in broker and controller areas.
+    /// The epoch from the assignment; 0 in broker and controller areas.
     pub assignment: u32,
     /// The instance number of the owner; in broker and controller areas the claim number itself.
     pub instance: u64,
 }
 
 impl OwnerEpoch {
-    /// An epoch of an area that is claimed by one growing number: broker and controller areas.
+    /// An epoch that is a single increasing number, as in broker and controller areas.
     pub fn single(number: u64) -> Self {
         Self {
             assignment: 0,
@@ -92,7 +92,7 @@ impl OwnerEpoch {
         }
     }
 
-    /// How file names of broker and controller areas write it.
+    /// The epoch as written in the file names of broker and controller areas.
     pub fn single_name(self) -> String {
         self.instance.to_string()
     }

@@ -1,4 +1,4 @@
-//! The seams below the coordinator and the gateway: where bytes go and where time comes from.
+//! Storage and runtime abstractions for the coordinator and the gateway, and their implementations.
 //!
 //! | folder | holds |
 //! |---|---|

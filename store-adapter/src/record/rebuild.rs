@@ -1,5 +1,5 @@
-//! Batches that have lost records to compaction. What is left keeps its offsets, its timestamps and
-//! its producer's sequence numbers: the header's range stays, and gaps show in the records alone.
+//! Rewrites batches from which compaction removes records. The remaining records keep their
+//! offsets, timestamps and sequence numbers, and the header keeps its offset range.
 
 use bytes::{Bytes, BytesMut};
 
@@ -10,13 +10,13 @@ use crate::record::records::{Record, RecordError, Records};
 
 const NO_TIMESTAMP: i64 = -1;
 
-/// Why a batch can't be taken apart.
+/// Why a batch cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RebuildError {
-    /// Not a batch.
+    /// The batch header is invalid.
     #[error("{0}")]
     Batch(#[from] BatchError),
-    /// Its records can't be unpacked.
+    /// The records cannot be decompressed or recompressed.
     #[error("{0}")]
     Unpack(#[from] UnpackError),
     /// A record does not decode.
@@ -24,21 +24,21 @@ pub enum RebuildError {
     Record(#[from] RecordError),
 }
 
-/// What became of a batch.
+/// The result of filtering a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Rebuilt {
-    /// Nothing has to change.
+    /// The batch is unchanged.
     Same,
     /// No record is left.
     Nothing,
-    /// The batch as it is now.
+    /// The rewritten batch.
     Batch(Bytes),
 }
 
-/// Goes through the records of a batch.
+/// Calls `look` with each record of a batch.
 ///
 /// # Errors
-/// If it can't be taken apart; `look` may have seen some of its records.
+/// If the batch cannot be decoded. `look` may already have seen some of its records.
 pub fn each(batch: &Bytes, mut look: impl FnMut(&Record<'_>)) -> Result<(), RebuildError> {
     let header = BatchHeader::read(batch)?;
     let records = unpack(&header, &batch.slice(HEADER_LEN..), UNPACKED_MAX)?;
@@ -48,11 +48,11 @@ pub fn each(batch: &Bytes, mut look: impl FnMut(&Record<'_>)) -> Result<(), Rebu
     Ok(())
 }
 
-/// The batch with the records that `keep` wants, packed as it was; with a delete horizon, in ms, if
-/// it is to get one.
+/// Rewrites a batch with only the records that `keep` accepts, using the same codec. `horizon` sets
+/// the batch's delete horizon, in ms.
 ///
 /// # Errors
-/// If it can't be taken apart.
+/// If the batch cannot be decoded.
 pub fn rebuild(
     batch: &Bytes,
     horizon: Option<i64>,
@@ -97,7 +97,7 @@ pub fn rebuild(
     Ok(Rebuilt::Batch(rebuilt.bytes().clone()))
 }
 
-/// The batch without records: its offsets, its producer and its sequence numbers stay.
+/// An empty batch that keeps the offsets, producer and sequence numbers of `header`.
 pub fn hollow(header: &BatchHeader) -> Bytes {
     let kept = BatchHeader {
         attributes: header.attributes_without_records(),
@@ -108,7 +108,7 @@ pub fn hollow(header: &BatchHeader) -> Bytes {
     Batch::assemble(kept, &[]).bytes().clone()
 }
 
-/// A batch of nobody and without records, in place of one that is gone: its offsets stay.
+/// An empty batch without a producer, which stands in for the offsets of a removed batch.
 pub fn filler(header: &BatchHeader) -> Bytes {
     let kept = BatchHeader {
         attributes: 0,
@@ -123,7 +123,7 @@ pub fn filler(header: &BatchHeader) -> Bytes {
     Batch::assemble(kept, &[]).bytes().clone()
 }
 
-/// Whether it is such a batch.
+/// Whether the batch is a [`filler`].
 pub(crate) fn is_filler(header: &BatchHeader) -> bool {
     header.records_count == 0 && header.producer_id == ProducerId(-1)
 }
@@ -135,7 +135,7 @@ mod tests {
     use super::*;
     use crate::record::samples::{batch, header};
 
-    /// Offsets, timestamps, keys and headers of what a batch holds.
+    /// The offset delta, timestamp, key and header count of each record.
     fn shown(batch: &Bytes) -> Vec<(i32, i64, Option<Vec<u8>>, usize)> {
         let mut all = Vec::new();
         each(batch, |record| {
@@ -176,7 +176,7 @@ mod tests {
             let Rebuilt::Batch(kept) = kept else {
                 panic!("{kept:?}");
             };
-            // Right in length and CRC.
+            // Parsing checks the length and the CRC.
             let kept = Batch::parse(kept).unwrap();
             let before = BatchHeader::read(&whole).unwrap();
             let after = *kept.header();

@@ -33,7 +33,7 @@ pub(crate) fn varint(out: &mut BytesMut, value: i64) {
     out.put_u8(zigzag.to_le_bytes()[0]);
 }
 
-/// A record's bytes behind its length.
+/// An encoded record without its length prefix.
 pub(crate) fn body(delta: i64, key: Option<&[u8]>, value: Option<&[u8]>) -> BytesMut {
     let mut out = BytesMut::new();
     out.put_u8(0);

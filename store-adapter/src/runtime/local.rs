@@ -1,5 +1,5 @@
-//! What is local to this host and process: who they are, and which cluster the data directory
-//! belongs to. Besides the volume and the index, the only code that opens files.
+//! The identity of this host and process, and the ID of the cluster that the local data directory
+//! belongs to. These files are local, so they do not go through the volume.
 
 use std::fmt::Debug;
 use std::fs::{self, File, OpenOptions};
@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
 
-/// Longest remembered cluster id that is read, bytes.
+/// Maximum number of bytes read from the cluster ID file.
 const IDENTITY_LEN_MAX: u64 = 256;
 
-/// This host and this process, as told to other brokers.
+/// The identity of this host and process, as advertised to other brokers.
 pub trait Host: Send + Sync + Debug + 'static {
     /// The host's name.
     fn name(&self) -> String;
@@ -23,22 +23,22 @@ pub trait Host: Send + Sync + Debug + 'static {
     fn pid_namespace(&self) -> String {
         String::new()
     }
-    /// When this process started, clock ticks since the boot; 0 if the system does not tell.
+    /// This process's start time in clock ticks since boot; 0 if unknown.
     fn start_time(&self) -> u64;
     /// Whether process `pid`, started at `start_time`, runs on this host.
     fn is_running(&self, pid: u32, start_time: u64) -> bool;
 }
 
-/// Remembers, outside of the volume, which cluster this data directory belongs to.
+/// Stores, outside the volume, the ID of the cluster that this data directory belongs to.
 pub trait LocalIdentity: Send + Sync + Debug + 'static {
-    /// The cluster's id; `None` if none was ever remembered.
+    /// The stored cluster ID, if any.
     fn read(&self) -> io::Result<Option<String>>;
-    /// Remembers `cluster_id`, durably.
+    /// Stores `cluster_id` durably.
     fn write(&self, cluster_id: &str) -> io::Result<()>;
 }
 
-/// The real host, as `/proc` shows it. Where there is none, boot id and start time are unknown,
-/// and a double start is noticed by its heartbeat only.
+/// The real host, read from `/proc`. Without `/proc`, the boot ID and start time are unknown, and a
+/// broker that was started twice is detected only by its heartbeat.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct ProcHost;
 
@@ -72,12 +72,12 @@ impl Host for ProcHost {
     }
 }
 
-/// Start time of a process, clock ticks since the boot; `None` if it does not run (a zombie does
-/// not). proc_pid_stat(5): the state is field 3, the start time field 22.
+/// A process's start time in clock ticks since boot; `None` if it has exited or is a zombie. In
+/// proc_pid_stat(5), the state is field 3 and the start time is field 22.
 fn start_time_of(pid: u32) -> Option<u64> {
     let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
     let stat = String::from_utf8_lossy(&stat);
-    // Field 2, the command's name, is in parentheses and may hold anything, `)` and blanks too.
+    // Field 2, the command name, is in parentheses and may itself contain `)` and spaces.
     let (_, after_name) = stat.rsplit_once(')')?;
     let mut fields = after_name.split_ascii_whitespace();
     if matches!(fields.next()?, "Z" | "X" | "x") {
@@ -86,7 +86,7 @@ fn start_time_of(pid: u32) -> Option<u64> {
     fields.nth(18)?.parse().ok()
 }
 
-/// A host that says what it is told: for simulations and tests.
+/// A host with fixed values, for simulations and tests.
 #[derive(Debug, Clone)]
 pub struct FixedHost {
     /// Host name.
@@ -97,7 +97,7 @@ pub struct FixedHost {
     pub pid: u32,
     /// This process's start time.
     pub start_time: u64,
-    /// The processes that run, with their start times.
+    /// The running processes, as pairs of process ID and start time.
     pub running: Vec<(u32, u64)>,
 }
 
@@ -130,7 +130,7 @@ pub struct IdentityFile {
 }
 
 impl IdentityFile {
-    /// Keeps the id in the file `path`, whose directory is made when it is written.
+    /// Stores the ID in the file `path`. Its directory is created on the first write.
     pub fn new(path: impl Into<PathBuf>) -> Self {
         Self { path: path.into() }
     }
@@ -158,7 +158,7 @@ impl LocalIdentity for IdentityFile {
 }
 
 impl IdentityFile {
-    /// The error with the name of the file.
+    /// Adds the file's path to `error`.
     fn named(&self, error: &io::Error) -> io::Error {
         io::Error::new(error.kind(), format!("{}: {error}", self.path.display()))
     }

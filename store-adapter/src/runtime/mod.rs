@@ -1,9 +1,9 @@
-//! Time, randomness, tasks and threads come from outside, so that the services of production
-//! run unchanged in a deterministic, single-threaded simulation.
+//! Traits for time, randomness and tasks, which let the production services run unchanged in a
+//! deterministic, single-threaded simulation.
 //!
-//! Two kinds of task: [`Runtime::spawn`] for async work, and [`Runtime::spawn_io`] for loops that
-//! await [`crate::volume::Volume`] futures. The real volume blocks the thread that polls it, so in
-//! production an io task has an OS thread of its own; in simulation both are tasks of one executor.
+//! Use [`Runtime::spawn`] for async work, and [`Runtime::spawn_io`] for tasks that await
+//! [`crate::volume::Volume`] futures. The real volume blocks the polling thread, so in production
+//! each I/O task has its own OS thread. In the simulation, all tasks share one executor.
 
 pub mod local;
 mod pace;
@@ -23,7 +23,7 @@ pub use self::told::Told;
 /// A boxed future that may move between threads.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// Where time comes from.
+/// A source of time.
 pub trait Clock: Send + Sync + Debug + 'static {
     /// Wall-clock time, milliseconds since the Unix epoch. May step in either direction.
     fn wall_ms(&self) -> i64;
@@ -33,7 +33,7 @@ pub trait Clock: Send + Sync + Debug + 'static {
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()>;
 }
 
-/// Where tasks run. Dropping a returned join future detaches the task; it never cancels it.
+/// Spawns tasks. Dropping a returned join future detaches the task; it never cancels it.
 pub trait Runtime: Send + Sync + Debug + 'static {
     /// Runs `task` on the async workers. It must never poll a volume future.
     fn spawn(&self, name: &str, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()>;
@@ -41,13 +41,13 @@ pub trait Runtime: Send + Sync + Debug + 'static {
     fn spawn_io(&self, name: &str, task: BoxFuture<'static, ()>) -> BoxFuture<'static, ()>;
 }
 
-/// Where random numbers come from; seeded in simulation.
+/// A source of random numbers, seeded in the simulation.
 pub trait Random: Send + Sync + Debug + 'static {
     /// The next random number.
     fn next_u64(&self) -> u64;
 }
 
-/// The three together, handed to every service.
+/// The clock, runtime and random source that every service receives.
 #[derive(Debug, Clone)]
 pub struct Env {
     /// Time.

@@ -1,4 +1,4 @@
-//! How work in the background leaves disk and processor to requests.
+//! Throttling of background work, to leave disk and CPU time for requests.
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -6,27 +6,27 @@ use std::time::Duration;
 
 use super::Clock;
 
-/// Shortest rest: timers are too coarse for less.
+/// The shortest pause. Timers are too coarse for less.
 const REST_MIN: Duration = Duration::from_millis(10);
-/// Longest rest for the time that work took: a disk that stalled is no reason to stall again.
+/// Caps the pause that matches the work time, so that a disk stall does not cause a second stall.
 const REST_MAX: Duration = Duration::from_secs(1);
 
-/// Lets a task rest as long as it has worked, so that it has at most half of the time of a disk
-/// and of a core, however fast they are; and longer where its bytes are limited.
+/// Pauses a task for as long as it has worked, so that it uses at most half of a disk and a core,
+/// whatever their speed. It pauses longer if a byte rate limit requires that.
 #[derive(Debug)]
 pub struct Pace {
     clock: Arc<dyn Clock>,
     bytes_per_second: Option<NonZeroU64>,
-    /// The longest rest for the time that work took.
+    /// Caps the pause that matches the work time. It does not cap pauses for the byte rate.
     rest_max: Duration,
-    /// When the last rest ended.
+    /// When the last pause ended.
     since: Duration,
-    /// Read and written since then.
+    /// Bytes read and written since then.
     bytes: u64,
 }
 
 impl Pace {
-    /// Of work that begins now, and reads and writes at most `bytes_per_second` on average.
+    /// Throttles work that starts now, to an average of at most `bytes_per_second`.
     pub fn new(clock: &Arc<dyn Clock>, bytes_per_second: Option<NonZeroU64>) -> Self {
         Self {
             clock: Arc::clone(clock),
@@ -37,7 +37,7 @@ impl Pace {
         }
     }
 
-    /// Like [`Pace::new`], but rests only to keep to `bytes_per_second`.
+    /// Like [`Pace::new`], but pauses only to enforce `bytes_per_second`.
     pub fn of_bytes(clock: &Arc<dyn Clock>, bytes_per_second: Option<NonZeroU64>) -> Self {
         Self {
             rest_max: Duration::ZERO,
@@ -45,7 +45,7 @@ impl Pace {
         }
     }
 
-    /// Counts `bytes` that were read or written, and rests if it is time.
+    /// Records `bytes` as read or written, and pauses if necessary.
     pub async fn after(&mut self, bytes: u64) {
         self.bytes = self.bytes.saturating_add(bytes);
         let worked = self.clock.monotonic().saturating_sub(self.since);

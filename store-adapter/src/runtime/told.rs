@@ -1,15 +1,15 @@
-//! What lasts is said when it begins, and then once a minute, however often it is met.
+//! Rate limiting for log messages: an ongoing condition is logged at first, then once a minute.
 
 use std::time::Duration;
 
 const EVERY: Duration = Duration::from_mins(1);
 
-/// When something that lasts was said last.
+/// A log rate limiter. It holds the time at which its condition was last logged.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Told(Option<Duration>);
 
 impl Told {
-    /// It is met at `now`, of the monotonic clock: whether it is to be said.
+    /// Records an occurrence at the monotonic time `now`, and returns whether to log it.
     pub fn is_due(&mut self, now: Duration) -> bool {
         let due = self.0.is_none_or(|last| now.saturating_sub(last) >= EVERY);
         if due {
@@ -18,7 +18,7 @@ impl Told {
         due
     }
 
-    /// It has ended: whether it was said.
+    /// Resets the limiter when the condition ends. Returns whether the condition had been logged.
     pub fn end(&mut self) -> bool {
         self.0.take().is_some()
     }

@@ -1,13 +1,12 @@
 //! The volume: the directory tree that brokers share, and the only code that opens its files.
 //!
-//! Every method is one step that a crash can fall before or after, and one point at which the
-//! simulation may run something else. The real volume does the system call when its future is
-//! polled and blocks the polling thread, so these futures are awaited only in tasks started by
-//! [`crate::runtime::Runtime::spawn_io`] (see there).
+//! Each method is one step: a crash can happen before or after it, and the simulation may switch
+//! tasks at it. The real volume makes a blocking system call when its future is polled, so await
+//! these futures only in tasks started by [`crate::runtime::Runtime::spawn_io`].
 //!
-//! The file system must provide these guarantees: rename within it is atomic and fails without its
-//! source, exclusive create is atomic, an open after a rename sees the new file, a listing after an
-//! own create or rename in that directory is fresh. Listings otherwise may be stale.
+//! The file system must guarantee that a rename is atomic and fails if its source is missing, that
+//! an exclusive create is atomic, and that an open after a rename sees the new file. A listing must
+//! be fresh after the caller's own create or rename in that directory. Other listings may be stale.
 
 pub mod memory;
 mod nfs;
@@ -40,72 +39,72 @@ pub use space::{Reserve, SpaceWatch, SyncCounters};
 
 use crate::runtime::BoxFuture;
 
-/// The outcome of one volume step.
+/// The result of one volume operation.
 pub type VolumeFuture<'a, T> = BoxFuture<'a, Result<T, VolumeError>>;
 
-/// Why a volume step failed. A failed write, sync or rename *may have happened*.
+/// A failed volume operation. A failed write, sync or rename *may have taken effect*.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum VolumeError {
-    /// There is no such name.
+    /// The file or directory does not exist.
     #[error("{path}: not found")]
     NotFound {
-        /// The name.
+        /// The affected path.
         path: String,
     },
-    /// An exclusive create found the name taken.
+    /// An exclusive create found an existing file.
     #[error("{path}: already exists")]
     AlreadyExists {
-        /// The name.
+        /// The affected path.
         path: String,
     },
     /// The file system is full (ENOSPC, EDQUOT).
     #[error("{path}: no space left")]
     NoSpace {
-        /// The name.
+        /// The affected path.
         path: String,
     },
     /// The file system is mounted read-only, or writing is not permitted (EROFS, EACCES, EPERM).
     #[error("{path}: not writable")]
     ReadOnly {
-        /// The name.
+        /// The affected path.
         path: String,
     },
     /// The process or the system has no file handles left (EMFILE, ENFILE).
     #[error("{path}: too many open files; raise the limit (ulimit -n)")]
     TooManyOpenFiles {
-        /// The name.
+        /// The affected path.
         path: String,
     },
-    /// A whole-file read met a file over the reader's limit.
+    /// The file exceeds the limit given to [`Volume::read`].
     #[error("{path}: the file is {len} bytes, which exceeds the limit of {max}")]
     TooLarge {
-        /// The name.
+        /// The affected path.
         path: String,
         /// Its length in bytes.
         len: u64,
         /// The limit in bytes.
         max: u64,
     },
-    /// Anything else.
+    /// Any other I/O error.
     #[error("{path}: failed to {what}: {cause}")]
     Io {
-        /// The name.
+        /// The affected path.
         path: String,
-        /// The step, a verb.
+        /// The operation that failed, as a verb.
         what: &'static str,
-        /// What the system said.
+        /// The underlying error message.
         cause: String,
     },
 }
 
 impl VolumeError {
-    /// Whether the name was not there.
+    /// Whether the file or directory does not exist.
     pub fn is_not_found(&self) -> bool {
         matches!(self, Self::NotFound { .. })
     }
 }
 
-/// What a listing shows of one name.
+/// One entry of a directory listing.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DirEntry {
     /// The name within its directory.
@@ -114,12 +113,12 @@ pub struct DirEntry {
     pub is_dir: bool,
 }
 
-/// Room on the file system of the volume, bytes.
+/// Disk space of the volume's file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Space {
     /// Bytes that can still be written.
     pub free: u64,
-    /// Bytes in all.
+    /// Total size in bytes.
     pub total: u64,
 }
 
@@ -140,9 +139,9 @@ pub trait Volume: Send + Sync + Debug + 'static {
     fn open<'a>(&'a self, path: &'a VolumePath) -> VolumeFuture<'a, Arc<dyn VolumeFile>>;
     /// Opens an existing file for reading and writing.
     fn open_write<'a>(&'a self, path: &'a VolumePath) -> VolumeFuture<'a, Arc<dyn VolumeFile>>;
-    /// Reads a whole file of at most `max` bytes, by a fresh open.
+    /// Opens a file and reads all of it. Fails with `TooLarge` above `max` bytes.
     fn read<'a>(&'a self, path: &'a VolumePath, max: u64) -> VolumeFuture<'a, Bytes>;
-    /// Renames a file over `to`, atomically. Fails with `NotFound` without its source.
+    /// Renames a file over `to`, atomically. Fails with `NotFound` if `from` is missing.
     fn rename<'a>(&'a self, from: &'a VolumePath, to: &'a VolumePath) -> VolumeFuture<'a, ()>;
     /// Like [`Volume::rename`], but may leave the replaced file under the name `from`, in the same
     /// atomic step, for [`Volume::recycle`]. Returns whether it did.
@@ -170,26 +169,26 @@ pub trait Volume: Send + Sync + Debug + 'static {
     fn remove<'a>(&'a self, path: &'a VolumePath) -> VolumeFuture<'a, ()>;
     /// Removes an empty directory.
     fn remove_dir<'a>(&'a self, path: &'a VolumePath) -> VolumeFuture<'a, ()>;
-    /// The names in a directory, sorted. May be stale. `NotFound` when the directory is not there.
+    /// Lists a directory, sorted by name. May be stale. Fails with `NotFound` if it is missing.
     fn list<'a>(&'a self, dir: &'a VolumePath) -> VolumeFuture<'a, Vec<DirEntry>>;
-    /// Makes a directory and those above it that are missing, and fsyncs each directory above it,
-    /// also where nothing was missing: who made it may have died before its fsync.
+    /// Creates a directory and its missing ancestors, and fsyncs every ancestor. It syncs even if
+    /// nothing was missing, because the creator may have crashed before its own fsync.
     fn create_dir_all<'a>(&'a self, dir: &'a VolumePath) -> VolumeFuture<'a, ()>;
     /// fsyncs a directory: names created, renamed or removed in it are durable afterwards.
     fn sync_dir<'a>(&'a self, dir: &'a VolumePath) -> VolumeFuture<'a, ()>;
-    /// Room left.
+    /// Free and total disk space.
     fn space(&self) -> VolumeFuture<'_, Space>;
 }
 
 /// An open file. Dropping it closes it.
 pub trait VolumeFile: Send + Sync + Debug {
-    /// Writes `parts` one behind the other from `offset`, all of them. After an error any prefix,
-    /// or nothing, may be there.
+    /// Writes all `parts` consecutively from `offset`. After an error, any prefix may have been
+    /// written.
     fn write_at<'a>(&'a self, offset: u64, parts: &'a [Bytes]) -> VolumeFuture<'a, ()>;
     /// Reads up to `len` bytes from `offset`; fewer only at the end of the file.
     fn read_at(&self, offset: u64, len: usize) -> VolumeFuture<'_, Bytes>;
-    /// fdatasync: what was written before is durable afterwards. After a failure nothing that was
-    /// written since the last success may be believed, though it may read back from the page cache.
+    /// Makes earlier writes durable (fdatasync). After a failure, everything written since the last
+    /// success may be lost, even if it still reads back from the page cache.
     fn sync_data(&self) -> VolumeFuture<'_, ()>;
     /// Reserves space for `len` bytes from the start, without changing the file's length. No error
     /// where the file system can't reserve.
@@ -206,7 +205,6 @@ pub trait VolumeFile: Send + Sync + Debug {
     }
     /// The file's length in bytes.
     fn size(&self) -> VolumeFuture<'_, u64>;
-    /// A part of the file that can be sent without reading it; without I/O. `None` where the system
-    /// has no such thing.
+    /// A range of the file for zero-copy sending. Does no I/O. `None` if that is unsupported.
     fn range(&self, offset: u64, len: usize) -> Option<FileRange>;
 }

@@ -1,4 +1,4 @@
-//! Names on the volume: relative, `/` between components, never leaving the tree.
+//! Paths on the volume. They are relative, separated by `/`, and cannot escape the root.
 
 use std::fmt;
 
@@ -12,8 +12,8 @@ impl VolumePath {
         Self(String::new())
     }
 
-    /// This path with `name` below it. A name that could leave the directory is written so that
-    /// it cannot: `/` and `\0` become percent escapes, as do the dots of `.` and `..`.
+    /// Appends one component. To prevent path traversal, `/`, `\0` and the dots of `.` and `..` are
+    /// percent-encoded. An empty name becomes `%`.
     pub fn join(&self, name: &str) -> Self {
         let mut path = self.0.clone();
         if !path.is_empty() {

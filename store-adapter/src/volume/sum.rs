@@ -1,20 +1,20 @@
-//! A checksum behind JSON that readers of JSON do not see: blanks.
+//! Checksums for JSON files, encoded as trailing whitespace.
 //!
-//! A flipped digit leaves JSON whole. A file's CRC-32C is therefore written behind its end as 32
-//! blanks, the highest bit first: a space is 0, a tab is 1. Every reader of JSON skips blanks, so
-//! files can be read by who does not know of it; whoever writes a file anew without knowing leaves
-//! it out, so a checksum never outlives the content that it is of, as a field that is kept would.
-//! A file without it is of an earlier version, or was edited by hand, and is believed as it is.
+//! A corrupted digit still parses as JSON. The file's CRC-32C is therefore appended as 32
+//! whitespace characters, highest bit first: a space is 0 and a tab is 1. JSON parsers ignore them.
+//! A tool that rewrites the file drops them, whereas it would preserve a checksum field and leave
+//! it stale. A file without a checksum, from an earlier version or edited by hand, is accepted
+//! unchecked.
 
 use bytes::Bytes;
 
-/// Bytes of a checksum.
+/// Length of an encoded checksum in bytes.
 pub const SUM_LEN: usize = 32;
 
 const ZERO: u8 = b' ';
 const ONE: u8 = b'\t';
 
-/// A file whose content is not what was written.
+/// A file's content does not match its checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error(
     "checksum mismatch; if you edited this file, remove its {SUM_LEN} trailing whitespace \
@@ -22,7 +22,7 @@ const ONE: u8 = b'\t';
 )]
 pub struct WrongSum;
 
-/// `json`, which must not end in blanks, and its checksum.
+/// Returns `json` followed by its checksum. `json` must not end in whitespace.
 pub fn with_sum(json: &[u8]) -> Bytes {
     let mut bytes = Vec::with_capacity(json.len() + SUM_LEN);
     bytes.extend_from_slice(json);
@@ -30,7 +30,7 @@ pub fn with_sum(json: &[u8]) -> Bytes {
     bytes.into()
 }
 
-/// Puts the checksum behind `json`, which must not end in blanks.
+/// Appends the checksum to `json`, which must not end in whitespace.
 pub fn add_sum(json: &mut Vec<u8>) {
     let sum = crc32c::crc32c(json);
     let bits = (0..u32::BITS).rev().map(|bit| sum >> bit & 1);
@@ -40,13 +40,13 @@ pub fn add_sum(json: &mut Vec<u8>) {
 /// Checks the file `bytes`, if it has a checksum.
 ///
 /// # Errors
-/// When it is another one than that of the content.
+/// If the checksum does not match the content.
 pub fn check_sum(bytes: &[u8]) -> Result<(), WrongSum> {
     let json = bytes.trim_ascii_end();
     let blanks = bytes.get(json.len()..).unwrap_or_default();
     let known = |blank: &u8| matches!(*blank, ZERO | ONE);
     if blanks.len() != SUM_LEN || !blanks.iter().all(known) {
-        // None, or one that is damaged itself: a single fault, and not one of the content.
+        // The checksum is absent or malformed. Assuming a single fault, the content is intact.
         return Ok(());
     }
     let bit = |sum: u32, blank: &u8| sum << 1 | u32::from(*blank == ONE);

@@ -4,7 +4,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::ids::{LeaderEpoch, ProducerEpoch, ProducerId, Sequence};
 
-/// Bytes of the fixed part, before the first record.
+/// Size of the batch header in bytes.
 pub const HEADER_LEN: usize = 61;
 /// Bytes before the part that `batchLength` counts: base offset and the length itself.
 pub const LOG_OVERHEAD: usize = 12;
@@ -21,10 +21,10 @@ const ATTRIBUTE_DELETE_HORIZON: i16 = 0x40;
 /// Why bytes are not one whole v2 batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
-    /// Fewer bytes than a batch header, or than the batch says.
+    /// The input is shorter than a batch header, or than the batch's declared length.
     #[error("truncated batch")]
     Truncated,
-    /// The length field is below what a batch can have.
+    /// The length field is too small for a header, or for the input.
     #[error("invalid batch length {0}")]
     BadLength(i32),
     /// Not magic 2.
@@ -40,7 +40,7 @@ pub enum BatchError {
 pub struct BatchHeader {
     /// First offset.
     pub base_offset: i64,
-    /// Bytes behind this field.
+    /// Number of bytes after this field.
     pub batch_length: i32,
     /// Partition leader epoch, outside the CRC.
     pub leader_epoch: i32,
@@ -89,7 +89,7 @@ impl BatchHeader {
         })
     }
 
-    /// The fixed part as it stands in a batch.
+    /// Encodes the header.
     pub fn to_bytes(&self) -> [u8; HEADER_LEN] {
         let mut out = [0; HEADER_LEN];
         let mut rest = &mut out[..];
@@ -148,9 +148,9 @@ impl BatchHeader {
         self.attributes & ATTRIBUTE_TIMESTAMP_TYPE != 0
     }
 
-    /// When the tombstones of the batch, or the marker that it is, may go, ms: compaction saw them
-    /// so long before that every reader had `delete.retention.ms` from then on. It stands in place
-    /// of the base timestamp, from which the records' timestamps count on.
+    /// The time, in ms, after which compaction may remove the batch's tombstones or marker. It
+    /// gives consumers `delete.retention.ms` to read them. It is stored as the base timestamp, so
+    /// the records' timestamp deltas are relative to it.
     pub fn delete_horizon(&self) -> Option<i64> {
         (self.attributes & ATTRIBUTE_DELETE_HORIZON != 0).then_some(self.base_timestamp)
     }
@@ -166,7 +166,7 @@ impl BatchHeader {
         self.attributes & kept
     }
 
-    /// Bytes of the whole batch, header included; `None` when the length field is not sane.
+    /// Size of the whole batch, including the header; `None` if the length field is negative.
     pub fn total_len(&self) -> Option<usize> {
         usize::try_from(self.batch_length)
             .ok()?
@@ -189,7 +189,7 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Checks that `bytes` is exactly one v2 batch with a right CRC.
+    /// Checks that `bytes` is exactly one v2 batch with a valid CRC.
     pub fn parse(bytes: Bytes) -> Result<Self, BatchError> {
         let header = BatchHeader::read(&bytes)?;
         if header.magic != 2 {
@@ -209,8 +209,7 @@ impl Batch {
         Ok(Self { header, bytes })
     }
 
-    /// A batch of `header` and `records`, whose bytes must be fewer than 2^31 together. Length,
-    /// magic and CRC are set here.
+    /// Builds a batch and sets its length, magic and CRC. The total size must be below 2^31 bytes.
     pub fn assemble(mut header: BatchHeader, records: &[u8]) -> Self {
         let len = HEADER_LEN - LOG_OVERHEAD + records.len();
         header.batch_length = i32::try_from(len).unwrap_or(i32::MAX);
@@ -231,13 +230,13 @@ impl Batch {
         &self.header
     }
 
-    /// The batch as it was given.
+    /// The encoded batch.
     pub fn bytes(&self) -> &Bytes {
         &self.bytes
     }
 
-    /// This batch at its place in a log. The two stamped fields lie outside the CRC, so the
-    /// records are shared, not copied.
+    /// Assigns the base offset and leader epoch. The CRC covers neither, so the records are shared,
+    /// not copied.
     pub fn stamp(&self, base_offset: i64, epoch: LeaderEpoch) -> StampedBatch {
         let mut header = self.header;
         header.base_offset = base_offset;
@@ -285,8 +284,8 @@ impl Batch {
     }
 }
 
-/// A batch with its offset and leader epoch, ready to be appended: a small header of its own and
-/// the records shared with whatever they were read from.
+/// A batch with its offset and leader epoch assigned, ready to be appended. It owns its header and
+/// shares the records with the source buffer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StampedBatch {
     header: BatchHeader,
@@ -300,12 +299,12 @@ impl StampedBatch {
         &self.header
     }
 
-    /// The stamped fixed part.
+    /// The encoded header, as stamped.
     pub fn head(&self) -> &[u8; HEADER_LEN] {
         &self.head
     }
 
-    /// Everything behind the fixed part.
+    /// The encoded records that follow the header.
     pub fn records(&self) -> &Bytes {
         &self.records
     }
@@ -315,7 +314,7 @@ impl StampedBatch {
         HEADER_LEN + self.records.len()
     }
 
-    /// The whole batch in one piece; copies.
+    /// Copies the whole batch into one buffer.
     pub fn to_bytes(&self) -> Bytes {
         let mut bytes = BytesMut::with_capacity(self.total_len());
         bytes.put_slice(&self.head);

@@ -1,22 +1,21 @@
-//! The records field of a Produce request: a sequence of batches in Kafka's format, of which a
-//! client must send exactly one. Looks at lengths and magic only; the CRC is for
-//! [`crate::record::batch::Batch::parse`].
+//! Splits the records field of a Produce request into batches, of which a client must send exactly
+//! one. [`crate::record::batch::Batch::parse`] checks the CRC later.
 
 use crate::record::batch::LOG_OVERHEAD;
 
-/// Smallest value of a batch's length field: what the oldest format's header takes.
+/// Minimum value of a batch's length field: the header size of the oldest message format.
 const LENGTH_MIN: i32 = 14;
-/// Bytes up to and with the magic, which stands at the same place in every format.
+/// Bytes up to and including the magic, which has the same position in every format.
 const THROUGH_MAGIC: usize = 17;
 const MAGIC_AT: usize = 16;
 const CODEC_AT: usize = 22;
 const CODEC_MASK: u8 = 0x07;
 const ZSTD: u8 = 4;
-/// Bytes up to and with the producer id. Kafka fails on every partition of a request when a batch
-/// is shorter than that; here it is an invalid record of its own partition.
+/// Bytes up to and including the producer ID. For a shorter batch, Kafka fails every partition of
+/// the request; Fencepost rejects only that partition.
 const THROUGH_PRODUCER_ID: usize = 51;
 
-/// Why records are not one whole batch that the record checks can look at.
+/// Why a records field is not exactly one complete v2 batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BlobError {
     /// There are no bytes at all.
@@ -34,10 +33,10 @@ pub enum BlobError {
     /// A message set of magic 0 or 1.
     #[error("message format v{0} is not supported; use message format v2")]
     OldMagic(i8),
-    /// A whole batch by its length, but without room for the fields of its header.
+    /// The batch matches its length field, but is too short for a header.
     #[error("the batch of {0} bytes is too short to contain a header")]
     NoHeader(usize),
-    /// zstd from a client whose version of Produce does not have it.
+    /// The batch uses zstd, which the request's Produce version does not support.
     #[error("zstd compression requires Produce version 7 or later")]
     Zstd,
     /// More than one batch.
@@ -45,20 +44,20 @@ pub enum BlobError {
     SeveralBatches,
 }
 
-/// The batches of `blob`, in order. Ends before a fragment at the end that is no whole batch, as
-/// Kafka drops it, and after the first error. Never panics, allocates nothing.
+/// An iterator over the batches of a records field. Like Kafka, it ignores a trailing partial
+/// batch. It stops after the first error, never panics and does not allocate.
 #[derive(Debug, Clone)]
 pub struct Batches<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> Batches<'a> {
-    /// Over the batches of `blob`.
+    /// Iterates over the batches of `blob`.
     pub fn new(blob: &'a [u8]) -> Self {
         Self { rest: blob }
     }
 
-    /// Bytes of the next batch; `None` if it is a fragment.
+    /// Size of the next batch; `None` if it is incomplete.
     fn next_len(&self) -> Result<Option<usize>, BlobError> {
         let Some(overhead) = self.rest.first_chunk::<LOG_OVERHEAD>() else {
             return Ok(None);
@@ -98,8 +97,8 @@ impl<'a> Iterator for Batches<'a> {
     }
 }
 
-/// The one batch of `blob`: magic 2, whole by its length field, with room for the producer's
-/// fields. A fragment behind it is dropped. `zstd_allowed` is false for Produce below v7.
+/// Returns the only batch of `blob`, which must be complete, have magic 2 and extend through the
+/// producer ID. A trailing partial batch is ignored. `zstd_allowed` is false below Produce v7.
 ///
 /// # Errors
 /// The first of Kafka's checks that fails, in the order of `ProduceRequest.validateRecords`.

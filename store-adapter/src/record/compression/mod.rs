@@ -32,7 +32,7 @@ pub enum UnpackError {
         /// The limit.
         max: usize,
     },
-    /// Not what the codec writes.
+    /// The compressed data is corrupt.
     #[error("the compressed records are corrupt: {0}")]
     Damaged(String),
 }

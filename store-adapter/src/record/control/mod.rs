@@ -23,15 +23,15 @@ const TYPE_COMMIT: i16 = 1;
 pub struct EndTxnMarker {
     /// Commit, or abort.
     pub commit: bool,
-    /// Epoch of the coordinator that decided.
+    /// Epoch of the coordinator that ended the transaction.
     pub coordinator_epoch: i32,
     /// Number of the transaction within its transactional id; `None` in markers of other systems.
     pub txn_seq: Option<u64>,
 }
 
 impl EndTxnMarker {
-    /// The control batch: 78 bytes, as Kafka writes it, and 20 more with a transaction number.
-    /// Its base offset and leader epoch are for [`Batch::stamp`].
+    /// Builds the control batch: 78 bytes, as in Kafka, or 98 with a transaction number.
+    /// [`Batch::stamp`] assigns its base offset and leader epoch.
     pub fn to_batch(
         self,
         producer_id: ProducerId,
@@ -58,7 +58,7 @@ impl EndTxnMarker {
         Batch::assemble(header, &record)
     }
 
-    /// Every varint here is below 64: one byte, twice the number.
+    /// Every varint here is below 64, so its zigzag encoding is one byte: twice the value.
     fn put_record(self, bytes: &mut BytesMut) {
         let headers_len = if self.txn_seq.is_some() { 20 } else { 0 };
         bytes.put_u8(2 * (16 + headers_len));
@@ -80,8 +80,8 @@ impl EndTxnMarker {
         }
     }
 
-    /// Reads a stored batch. `None` for data, for control records that are no marker, and for
-    /// bytes that are no batch. Newer versions of key and value only add fields.
+    /// Parses a stored marker; `None` for data batches, other control records and invalid bytes.
+    /// Newer versions of the key and value are accepted, because they only add fields.
     pub fn read(batch: &[u8]) -> Option<Self> {
         let header = BatchHeader::read(batch).ok()?;
         if !header.is_control() {

@@ -1,6 +1,5 @@
-//! The records of a batch, one after the other, in place: no allocation, nothing copied. Those of a
-//! compressed batch are decompressed first, or by [`walk`] on the way. Checks what Kafka's
-//! `DefaultRecord` checks when it reads a record.
+//! Zero-copy iteration over the records of a batch, with the checks of Kafka's `DefaultRecord`. A
+//! compressed batch is either decompressed first, or streamed by [`walk`].
 
 mod stream;
 
@@ -19,7 +18,7 @@ const VARLONG_MAX: usize = 10;
 /// What is wrong with a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum RecordFault {
-    /// The batch is compressed: its records are not looked at.
+    /// The batch is compressed, and must be decompressed first.
     #[error("the batch is compressed")]
     Compressed,
     /// The count of the batch header is negative, or more than its bytes can hold.
@@ -40,12 +39,12 @@ pub enum RecordFault {
     /// A header without key.
     #[error("header key is null")]
     HeaderKey,
-    /// Bytes that belong to no field, in the record or behind the last record.
+    /// Extra bytes follow a record's last field or the batch's last record.
     #[error("unexpected trailing bytes")]
     LeftOver,
 }
 
-/// A fault and the record that has it.
+/// An invalid record and its position in the batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("record {index}: {fault}")]
 pub struct RecordError {
@@ -72,12 +71,12 @@ pub struct Record<'a> {
     timestamp_delta: i64,
     /// The whole record, its length included.
     whole: &'a [u8],
-    /// Everything behind the timestamp.
+    /// The bytes after the timestamp delta.
     rest: &'a [u8],
 }
 
 impl<'a> Record<'a> {
-    /// Appends the record as it stands in its batch, but for a timestamp that counts from a base
+    /// Appends the encoded record, with its timestamp delta adjusted to a base timestamp that is
     /// `earlier` ms before the batch's own.
     pub(crate) fn put(&self, earlier: i64, out: &mut BytesMut) {
         if earlier == 0 {
@@ -96,7 +95,7 @@ impl<'a> Record<'a> {
     /// The headers in order, duplicates included: key and value. Keys are bytes as sent.
     pub fn headers(&self) -> impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + use<'a> {
         let mut input = Input(self.headers);
-        // Read once before: neither step fails.
+        // The headers were validated when the record was parsed, so neither step fails.
         (0..self.headers_count).map_while(move |_| {
             let key = input.header_key().ok()?;
             let value = input.nullable().ok()?;
@@ -105,8 +104,8 @@ impl<'a> Record<'a> {
     }
 }
 
-/// The records of a batch. Yields as many as the header counts, or an error and then nothing; an
-/// error too if bytes are left over behind the last one.
+/// An iterator over the records of a batch. It yields the count declared in the header, and stops
+/// after the first error. Bytes after the last record are an error.
 #[derive(Debug, Clone)]
 pub struct Records<'a> {
     input: Input<'a>,
@@ -117,7 +116,7 @@ pub struct Records<'a> {
 }
 
 impl<'a> Records<'a> {
-    /// Over the records of a batch; `records` is everything behind its header.
+    /// Iterates over an uncompressed batch. `records` is everything after its header.
     pub fn new(header: &BatchHeader, records: &'a [u8]) -> Result<Self, RecordError> {
         if header.compression() != 0 {
             let fault = RecordFault::Compressed;
@@ -126,7 +125,7 @@ impl<'a> Records<'a> {
         Self::unpacked(header, records)
     }
 
-    /// Over the records of a batch, unpacked if it is compressed.
+    /// Like [`Records::new`], but ignores the codec: `records` must already be decompressed.
     pub fn unpacked(header: &BatchHeader, records: &'a [u8]) -> Result<Self, RecordError> {
         let refuse = |fault| Err(RecordError { index: 0, fault });
         let count = header.records_count;
@@ -204,12 +203,11 @@ impl<'a> Iterator for Records<'a> {
     }
 }
 
-/// Offset and timestamp of the first record from offset `from` on whose timestamp is at least
-/// `timestamp_ms`, in a batch as it is stored; `None` if there is none.
+/// The offset and timestamp of the first record of a stored batch with an offset of at least `from`
+/// and a timestamp of at least `timestamp_ms`; `None` if there is none.
 ///
-/// Of a compressed batch that can't be unpacked only the first record's and the largest timestamp
-/// are known: if the record lies behind the first, the answer is the batch's first offset, or
-/// `from`, which is not past it.
+/// If the batch cannot be decompressed, only its base and maximum timestamps are known. The result
+/// is then the base offset or `from`, whichever is higher, so no match is skipped.
 pub fn first_at_or_after(batch: &Bytes, timestamp_ms: i64, from: i64) -> Option<(i64, i64)> {
     let header = BatchHeader::read(batch).ok()?;
     if header.max_timestamp < timestamp_ms && header.compression() != 0 {
@@ -232,9 +230,9 @@ pub fn first_at_or_after(batch: &Bytes, timestamp_ms: i64, from: i64) -> Option<
     places.find(reaches)
 }
 
-/// Offset and timestamp of the first record from offset `from` on that has the largest timestamp
-/// of those, in a batch as it is stored; `None` if there is none. A compressed batch that can't be
-/// unpacked is taken at its word.
+/// The offset and timestamp of the first record with the largest timestamp, among those of a stored
+/// batch at or after `from`; `None` if there is none. If the batch cannot be decompressed, the
+/// result comes from its header.
 pub fn first_of_largest(batch: &Bytes, from: i64) -> Option<(i64, i64)> {
     let header = BatchHeader::read(batch).ok()?;
     if let Some(known) = all_alike(&header, from) {
@@ -247,7 +245,8 @@ pub fn first_of_largest(batch: &Bytes, from: i64) -> Option<(i64, i64)> {
     places.reduce(|best, place| if place.1 > best.1 { place } else { best })
 }
 
-/// Where every record has the same timestamp, the first from `from` on, if there is one.
+/// With LogAppendTime, all records share one timestamp: returns the first at or after `from`, if
+/// any. The outer `None` means CreateTime.
 #[allow(
     clippy::option_option,
     reason = "whether they are alike, and whether there is one"
@@ -282,7 +281,7 @@ fn places<'a>(
     Some(all.filter(move |(offset, _)| *offset >= from))
 }
 
-/// A zigzag varint of 64 bits, which those of 32 are too.
+/// Writes a zigzag varint. The encoding is the same for 32-bit and 64-bit values.
 pub(crate) fn put_varlong(value: i64, out: &mut impl BufMut) {
     let mut zigzag = (value << 1).cast_unsigned() ^ (value >> 63).cast_unsigned();
     while zigzag >= 0x80 {
@@ -300,7 +299,7 @@ pub(crate) fn get_varlong(bytes: &mut &[u8]) -> Option<i64> {
     Some(value)
 }
 
-/// What is left of the bytes.
+/// The unread input.
 #[derive(Debug, Clone, Copy)]
 struct Input<'a>(&'a [u8]);
 
@@ -345,7 +344,7 @@ impl<'a> Input<'a> {
         Ok((value >> 1).cast_signed() ^ -(value & 1).cast_signed())
     }
 
-    /// Bytes behind their length; any negative length is null.
+    /// Length-prefixed bytes; any negative length is null.
     #[inline]
     fn nullable(&mut self) -> Result<Option<&'a [u8]>, RecordFault> {
         match usize::try_from(self.varint()?) {

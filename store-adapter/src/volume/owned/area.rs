@@ -1,4 +1,4 @@
-//! Areas: what one owner epoch covers, and the names in an area's directory.
+//! Areas, the units of ownership, and the file names in an area's directory.
 
 use std::fmt::Write as _;
 use std::str::FromStr;
@@ -11,13 +11,13 @@ use crate::ids::{BrokerId, OwnerEpoch, ShardId};
 use crate::volume::VolumePath;
 use crate::volume::sum::{check_sum, with_sum};
 
-/// The longest name of a mark, bytes. File systems take 255.
+/// Maximum length of a mark's name in bytes. File systems allow 255.
 const MARK_NAME_MAX: usize = 200;
 
-/// What stays as it is in a mark's name.
+/// The characters that are percent-encoded in a mark's name.
 const MARK_ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'_').remove(b'-');
 
-/// What one owner epoch covers.
+/// A set of files with one owner at a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Area {
     /// One of the transaction-state files, 0 to 49.
@@ -26,9 +26,9 @@ pub enum Area {
     GroupSlot(u32),
     /// One journal directory and the snapshots and manifests of its partitions.
     Shard(ShardId),
-    /// A broker's own files. Claimed by one growing number: the broker's instance.
+    /// A broker's own files. The owner epoch is the broker's instance number.
     Broker(BrokerId),
-    /// The controller's files. Claimed by one growing number.
+    /// The controller's files. The owner epoch is a single increasing number.
     Controller,
 }
 
@@ -52,13 +52,13 @@ impl Area {
             .join(&self.name())
     }
 
-    /// Whether it is claimed by one growing number, made durable before it is used, instead of by
-    /// an epoch of the assignment.
+    /// Whether the owner epoch is a counter, made durable before use, instead of an epoch from the
+    /// assignment.
     pub fn counts_claims(self) -> bool {
         matches!(self, Self::Broker(_) | Self::Controller)
     }
 
-    /// How names of this area write `epoch`.
+    /// Formats `epoch` for this area's file names.
     pub fn epoch_text(self, epoch: OwnerEpoch) -> String {
         if self.counts_claims() {
             epoch.single_name()
@@ -68,7 +68,7 @@ impl Area {
     }
 }
 
-/// The present owner of an area, as `current.json` has it.
+/// The current owner of an area, as recorded in `current.json`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PresentOwner {
     /// The owner epoch.
@@ -98,7 +98,7 @@ impl PresentOwner {
         Ok(with_sum(&json))
     }
 
-    /// Reads the bytes of `current.json`, or says what is wrong with them.
+    /// Parses `current.json`. The error describes the corruption.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, String> {
         check_sum(bytes).map_err(|error| error.to_string())?;
         let file: CurrentFile = serde_json::from_slice(bytes).map_err(|e| e.to_string())?;
@@ -125,15 +125,15 @@ pub(super) fn ticket_epoch(name: &str) -> Option<OwnerEpoch> {
     epoch.parse().ok()
 }
 
-/// The name of the mark that says that `target` was written: its whole path, percent-encoded, so
-/// that targets of two directories never share one. A path that is too long for a file name keeps
-/// its beginning and is told apart by a hash; such a mark has the path inside.
+/// The name of the mark that records that `target` was written. It contains the whole path,
+/// percent-encoded, so targets in different directories never collide. A path that is too long is
+/// truncated and followed by its hash; the mark's content then holds the full path.
 pub(super) fn mark_name(target: &VolumePath) -> MarkName {
     let mut name = String::from("w-");
     name.extend(utf8_percent_encode(target.as_str(), MARK_ESCAPED));
     let hashed = name.len() > MARK_NAME_MAX;
     if hashed {
-        // 32 digits of hash and a separator that no percent-encoded name has. All is ASCII.
+        // Make space for 32 hash digits and `~`, which no encoded path contains. The name is ASCII.
         name.truncate(MARK_NAME_MAX - 33);
         // Writing to a string can't fail.
         write!(name, "~{:032x}", fnv1a128(target.as_str().as_bytes())).unwrap_or_default();
@@ -150,16 +150,16 @@ pub(super) struct MarkName {
     pub(super) hashed: bool,
 }
 
-/// What the name of a mark tells of its target.
+/// The target of a mark, as far as the mark's name identifies it.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum MarkedTarget {
-    /// The target.
+    /// The name encodes the whole path.
     Named(VolumePath),
-    /// The target is inside.
+    /// The name is hashed, and the path is in the file's content.
     Inside,
 }
 
-/// Reads the name of a mark.
+/// Parses the name of a mark; `None` for other files.
 pub(super) fn marked_target(name: &str) -> Option<MarkedTarget> {
     let escaped = name.strip_prefix("w-")?;
     if escaped.contains('~') {
@@ -169,38 +169,38 @@ pub(super) fn marked_target(name: &str) -> Option<MarkedTarget> {
     Some(MarkedTarget::Named(path_of(&path)))
 }
 
-/// The path of a text that a path gave.
+/// The inverse of [`VolumePath::as_str`].
 pub(super) fn path_of(text: &str) -> VolumePath {
     let root = VolumePath::root();
     text.split('/').fold(root, |dir, name| dir.join(name))
 }
 
-/// What the names of everything about `target` end with. Another target has another one, so it
-/// says which target is meant, whatever is inside.
+/// The suffix shared by the names of `target`'s mark, intent and condemnation record. It is unique
+/// to the target, so the content of those files is not needed to identify it.
 pub(super) fn target_name(target: &VolumePath) -> String {
     let mark = mark_name(target).name;
     mark.strip_prefix("w-").unwrap_or(&mark).to_owned()
 }
 
-/// The name of the intent of an owner epoch to unlink the target of this name. It has the path
-/// inside, for people.
+/// The name of the file that announces that `epoch` will unlink `target`. Its content, the path, is
+/// only for operators.
 pub(super) fn intent_name(epoch: &str, target: &str) -> String {
     format!("x-{epoch}-{target}")
 }
 
-/// The target's name in that of an intent.
+/// Extracts the target's name from the name of an intent.
 pub(super) fn intended(name: &str) -> Option<&str> {
     let (_epoch, target) = name.strip_prefix("x-")?.split_once('-')?;
     Some(target)
 }
 
-/// The name of the record that condemns the target of this name. It has the path inside, for
-/// people.
+/// The name of the file that permanently bans the use of `target`. Its content, the path, is only
+/// for operators.
 pub(super) fn condemned_name(target: &str) -> String {
     format!("c-{target}")
 }
 
-/// The target's name in that of a record that condemns.
+/// Extracts the target's name from the name of a condemnation record.
 pub(super) fn condemned(name: &str) -> Option<&str> {
     name.strip_prefix("c-")
 }
@@ -258,7 +258,7 @@ mod tests {
         let bytes = owner.encode(Area::TxnSlot(0)).unwrap();
         let json = br#"{"epoch":"3.4","broker":"kaas-2","instance":4}"#;
         assert_eq!(bytes, with_sum(json));
-        // As an earlier version wrote it.
+        // Earlier versions wrote no checksum.
         assert_eq!(PresentOwner::decode(json), Ok(owner));
         assert_eq!(PresentOwner::decode(&bytes), Ok(owner));
         for bad in ["", "{}", r#"{"epoch":"x","broker":"kaas-2","instance":4}"#] {

@@ -1,4 +1,6 @@
-//! What the owner of an area does: read targets, replace them, and check that it still owns them.
+//! The operations of an area's owner: read targets, replace them, and check ownership.
+//!
+//! The parent module defines *target*, *ticket* and *mark*.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -12,15 +14,15 @@ use crate::fault::{Fault, planted};
 use crate::ids::OwnerEpoch;
 use crate::volume::{DirEntry, Volume, VolumeError, VolumeFile, VolumePath};
 
-/// How many marked targets a claim remembers. Forgetting costs one more look.
+/// Maximum number of cached marks. A cache miss only repeats a create and a directory sync.
 const MARKED_MAX: usize = 4096;
-/// The most bytes of a mark that has its target inside.
+/// Maximum size in bytes of a mark that contains its target's path.
 pub(super) const MARK_LEN_MAX: u64 = 64 << 10;
 /// How many nonces are tried for one ticket.
 const NONCE_TRIES: u32 = 16;
 
-/// An area that was taken over. Two replaces of one target must not run at the same time; of
-/// different targets they may.
+/// The owner's handle to an area. Different targets may be replaced concurrently, but replaces of
+/// one target must not overlap.
 #[derive(Debug)]
 pub struct Claim {
     pub(super) files: OwnedFiles,
@@ -28,12 +30,12 @@ pub struct Claim {
     owner: PresentOwner,
     /// Targets whose mark is durable.
     pub(super) marked: Mutex<BTreeSet<VolumePath>>,
-    /// Names of targets that are not used any more: see [`Claim::is_condemned`].
+    /// Names of targets that must never be used again: see [`Claim::is_condemned`].
     pub(super) condemned: Mutex<BTreeSet<String>>,
-    /// Targets that are to be condemned before they are looked at.
+    /// Targets whose removal has an unknown outcome. They are condemned before their next use.
     pub(super) doubtful: Mutex<BTreeSet<VolumePath>>,
-    /// Tickets whose rename or unlinking failed. A file server may yet execute such a rename, so
-    /// they are unlinked before anything else is read or written.
+    /// Tickets whose rename or unlink failed. A file server may still execute such a rename, so
+    /// they are unlinked before any other read or write.
     leftover: Mutex<BTreeSet<VolumePath>>,
     /// Replaced files that wait to be overwritten, each with its target, oldest first.
     pub(super) spares: Mutex<VecDeque<(VolumePath, Ticket)>>,
@@ -46,7 +48,7 @@ pub(super) struct Ticket {
     pub(super) path: VolumePath,
 }
 
-/// A replace that was begun: see [`Claim::begin`].
+/// A replace in progress: see [`Claim::begin`].
 #[derive(Debug)]
 pub struct Draft {
     ticket: Ticket,
@@ -54,7 +56,7 @@ pub struct Draft {
 }
 
 impl Draft {
-    /// Where the content goes.
+    /// The temporary file to write the new content to.
     pub fn file(&self) -> &Arc<dyn VolumeFile> {
         &self.file
     }
@@ -79,7 +81,7 @@ impl Claim {
         self.area
     }
 
-    /// The epoch by which the area is owned.
+    /// The owner epoch.
     pub fn epoch(&self) -> OwnerEpoch {
         self.owner.epoch
     }
@@ -94,10 +96,11 @@ impl Claim {
         self.files.volume()
     }
 
-    /// Whether this epoch still owns the area, by a fresh open of `current.json`.
+    /// Checks that this epoch still owns the area, by reopening `current.json`.
     ///
     /// # Errors
-    /// `Stale` when another epoch owns it, `NotApplied` when that could not be found out.
+    /// `Stale` if another epoch owns it, `NotApplied` if the file cannot be read, `Damaged` if it
+    /// is corrupt or missing.
     pub async fn check(&self) -> Result<(), OwnedError> {
         match self.files.present_owner(self.area).await? {
             Some(owner) if (owner.epoch, owner.broker) == (self.epoch(), self.owner.broker) => {
@@ -111,9 +114,9 @@ impl Claim {
         }
     }
 
-    /// Begins a replace whose content is written piece by piece: the ticket exists, so that a
-    /// taker can find it, before the present owner is read. End it with [`Claim::finish`] or
-    /// [`Claim::abandon`].
+    /// Begins a replace whose content is written incrementally. The ticket is created before the
+    /// ownership check, so that a new owner's sweep finds it. End the replace with
+    /// [`Claim::finish`] or [`Claim::abandon`].
     ///
     /// # Errors
     /// `Stale`: the area has another owner. `NotApplied`: nothing happened.
@@ -141,11 +144,11 @@ impl Claim {
         }
     }
 
-    /// Makes what was written to `draft` durable and the content of `target`. Certain when it
-    /// returns `Ok`. The target is not marked as written: it may be unlinked later.
+    /// Durably replaces `target` with the content of `draft`. The target gets no mark, so it may be
+    /// unlinked later.
     ///
     /// # Errors
-    /// As of [`Claim::replace`].
+    /// As for [`Claim::replace`].
     pub async fn finish(&self, draft: Draft, target: &VolumePath) -> Result<(), OwnedError> {
         if !planted(Fault::DraftNotSynced)
             && let Err(error) = draft.file.sync_data().await
@@ -157,27 +160,27 @@ impl Claim {
         self.rename(&draft.ticket, target).await
     }
 
-    /// Gives up a replace that was begun.
+    /// Cancels a replace and removes its temporary file.
     pub async fn abandon(&self, draft: Draft) {
         self.discard(&draft.ticket).await;
     }
 
-    /// Replaces the whole content of `target`. Durable and certain when it returns `Ok`; only then
-    /// may memory, effects and answers follow. The target's directory must exist.
+    /// Atomically and durably replaces the content of `target`, whose directory must exist. Update
+    /// memory, run effects and respond only after this returns `Ok`.
     ///
     /// # Errors
-    /// `Stale`: the area has another owner. `NotApplied`: nothing happened. `MaybeApplied`: read
-    /// the target again before the next decision.
+    /// `Stale`: the area has another owner. `NotApplied`: nothing changed. `MaybeApplied`: read the
+    /// target again before relying on it.
     pub async fn replace(&self, target: &VolumePath, bytes: Bytes) -> Result<(), OwnedError> {
         self.put(target, bytes).await?;
         self.mark(target).await.map_err(OwnedError::MaybeApplied)
     }
 
-    /// As [`Claim::replace`], of a file that others rename or unlink in time: nobody may take it
-    /// for lost when it is gone, so it has no mark, and [`Claim::read`] is not for it.
+    /// Like [`Claim::replace`], for a file that others may later rename or unlink. It gets no mark,
+    /// so its absence is not reported as data loss. Do not read it with [`Claim::read`].
     ///
     /// # Errors
-    /// As [`Claim::replace`].
+    /// As for [`Claim::replace`].
     pub async fn put(&self, target: &VolumePath, bytes: Bytes) -> Result<(), OwnedError> {
         self.remove_leftover().await?;
         let (ticket, file) = self.new_ticket(false).await?;
@@ -188,11 +191,11 @@ impl Claim {
         self.rename(&ticket, target).await
     }
 
-    /// Steps 4 and 5 of a replace.
+    /// Renames the ticket over the target and syncs the target's directory.
     async fn rename(&self, ticket: &Ticket, target: &VolumePath) -> Result<(), OwnedError> {
         if let Err(error) = self.volume().rename(&ticket.path, target).await {
-            // Without a source: unlinked by a taker, or renamed by a call whose answer was
-            // lost, or it is the target's directory that is missing.
+            // `NotFound` means that a new owner swept the ticket, that the rename succeeded but its
+            // response was lost, or that the target's directory is missing.
             if error.is_not_found() && self.check().await == Err(OwnedError::Stale) {
                 return Err(OwnedError::Stale);
             }
@@ -202,8 +205,9 @@ impl Claim {
         synced.map_err(OwnedError::MaybeApplied)
     }
 
-    /// Steps 2 and 3 of a replace: the ticket exists, so that a taker can find it, before the
-    /// present owner is read. Closes the file, which must not be open when it is renamed.
+    /// Checks ownership, then writes and syncs the ticket. The ticket must exist before the check,
+    /// so that a new owner's sweep finds it (`INV-V1`). Closes the file, which must not be open
+    /// when it is renamed.
     pub(super) async fn fill(
         &self,
         file: Arc<dyn VolumeFile>,
@@ -215,17 +219,17 @@ impl Claim {
         file.sync_data().await.map_err(OwnedError::NotApplied)
     }
 
-    /// Reads `target`, of at most `max` bytes; `None` if it was never written. File and directory
-    /// are fsynced, so that nothing is decided on what a power cut could take away.
+    /// Reads `target`, up to `max` bytes; `None` if it was never written. Syncs the file and its
+    /// directory, so that the caller never acts on data that a power loss could undo.
     ///
     /// # Errors
-    /// `Damaged` when it was written and is gone, empty or too large; `NotApplied` when it could
-    /// not be read.
+    /// `Damaged` if it was written but is missing, empty or too large; `NotApplied` if it cannot be
+    /// read.
     pub async fn read(&self, target: &VolumePath, max: u64) -> Result<Option<Bytes>, OwnedError> {
         self.remove_leftover().await?;
         let mut found = self.read_file(target, max).await?;
         if found.is_none() && self.is_listed(&target.parent(), target.file_name()).await? {
-            // The failed look-up was out of date.
+            // The listing has the file, so the failed lookup was stale.
             found = self.read_file(target, max).await?;
             if found.is_none() {
                 let path = target.to_string();
@@ -246,7 +250,7 @@ impl Claim {
         Ok(None)
     }
 
-    /// The durable content of `target`; `None` when the look-up failed.
+    /// Reads and syncs `target`; `None` if the lookup did not find it.
     async fn read_file(&self, target: &VolumePath, max: u64) -> Result<Option<Bytes>, OwnedError> {
         let read = async {
             let file = match self.volume().open(target).await {
@@ -271,11 +275,11 @@ impl Claim {
         read.await.map_err(OwnedError::NotApplied)?
     }
 
-    /// Whether `dir` has `name`, believed also when it has not: the listing comes after an own
-    /// create in that directory. Makes the directory if it is missing.
+    /// Whether `dir` contains `name`. Creating a probe file first makes the listing fresh, so a
+    /// negative result is reliable too. Creates the directory if it is missing.
     async fn is_listed(&self, dir: &VolumePath, name: &str) -> Result<bool, OwnedError> {
         let look = async {
-            // Named like a ticket, so that one that a crash leaves in an area is swept.
+            // Named like a ticket, so that a takeover sweeps a probe left in an area by a crash.
             let probe = dir.join(&self.ticket_name());
             match self.volume().create_new(&probe).await {
                 Err(error) if error.is_not_found() => {
@@ -295,8 +299,8 @@ impl Claim {
         look.await.map_err(OwnedError::NotApplied)
     }
 
-    /// Removes the own probe and those that crashes left outside of areas. One that another owner
-    /// uses has done its work with its creation.
+    /// Removes all probe files from a directory outside the area, including those left by crashes.
+    /// This is safe for another owner's probe, because only its creation matters.
     async fn remove_probes(&self, dir: &VolumePath, names: &[DirEntry]) -> Result<(), VolumeError> {
         for entry in names {
             if ticket_epoch(&entry.name).is_some() {
@@ -317,8 +321,8 @@ impl Claim {
         }
     }
 
-    /// Every target of the area that was written, by the marks. To be asked after a take-over,
-    /// whose own creates make the listing fresh. A mark that can't be understood is left out.
+    /// Lists the area's written targets from their marks, skipping invalid marks. Call it after a
+    /// takeover, whose file creations make the listing fresh.
     ///
     /// # Errors
     /// `NotApplied` when the marks can't be read.
@@ -348,10 +352,10 @@ impl Claim {
         Ok(targets)
     }
 
-    /// Makes the mark of `target` durable: it was written, so that it can't be missing later.
+    /// Durably records that `target` was written, so that its loss can be detected.
     ///
-    /// After the first rename and before its answer. Made before it, a crash between the two would
-    /// leave a target that looks damaged for ever and never was written.
+    /// Call it after the first rename and before acknowledging the write. If the mark came first, a
+    /// crash before the rename would make an unwritten target look lost forever.
     pub(super) async fn mark(&self, target: &VolumePath) -> Result<(), VolumeError> {
         if self.marked.lock().contains(target) {
             return Ok(());
@@ -363,7 +367,7 @@ impl Claim {
                 let path = Bytes::copy_from_slice(target.as_str().as_bytes());
                 file.write_at(0, &[path]).await?;
             }
-            // An existing one may still be in the cache only.
+            // An existing mark may not be durable yet, so sync in both cases.
             Ok(_) | Err(VolumeError::AlreadyExists { .. }) => {}
             Err(error) => return Err(error),
         }
@@ -376,12 +380,11 @@ impl Claim {
         Ok(())
     }
 
-    /// Unlinks `target` for good, with its mark. Not fenced as [`Claim::remove`] is: for files
-    /// whose name is never used again and whose time is over, which nobody may miss: there an
-    /// owner of the past does nothing that the present one would not.
+    /// Unlinks `target` and its mark without the fencing of [`Claim::remove`]. Use it only for
+    /// obsolete files whose name is never reused: a late unlink by a fenced owner is then harmless.
     ///
     /// # Errors
-    /// Any failure: try again.
+    /// `MaybeApplied` on any failure; retry.
     pub async fn forget(&self, target: &VolumePath) -> Result<(), OwnedError> {
         self.unlink(target).await.map_err(OwnedError::MaybeApplied)
     }
@@ -391,8 +394,8 @@ impl Claim {
         format!("t-{epoch}-{:016x}", self.files.random.next_u64())
     }
 
-    /// Makes a ticket. Its name is never used again: a rename of an earlier ticket that a file
-    /// server still holds back must not find it.
+    /// Creates a ticket under a new name, so that a rename that a file server has delayed cannot
+    /// pick it up.
     pub(super) async fn new_ticket(
         &self,
         is_private: bool,
@@ -418,7 +421,8 @@ impl Claim {
         }
     }
 
-    /// After a failed rename: with its ticket unlinked it can't happen any more, and has not.
+    /// Classifies a failed rename. If the ticket can still be unlinked, the rename did not happen
+    /// and never will.
     pub(super) async fn rename_failed(&self, ticket: &Ticket, error: VolumeError) -> OwnedError {
         match self.volume().remove(&ticket.path).await {
             Ok(()) => OwnedError::NotApplied(error),
@@ -439,8 +443,8 @@ impl Claim {
         }
     }
 
-    /// At most one ticket for each call that ran at the same time: none starts before they are
-    /// gone.
+    /// Unlinks the leftover tickets. Every operation does this first, so there is at most one
+    /// leftover per concurrent call.
     pub(super) async fn remove_leftover(&self) -> Result<(), OwnedError> {
         loop {
             let Some(path) = self.leftover.lock().first().cloned() else {

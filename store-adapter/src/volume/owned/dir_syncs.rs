@@ -1,8 +1,7 @@
-//! Syncs of directories that many need at once: one makes durable what everybody did before it
-//! began.
+//! Group commit for directory fsyncs: one sync covers all changes made before it began.
 //!
-//! Who comes while nobody syncs the directory does it. Who comes while somebody does may have come
-//! too late for that sync, and waits: the first of those who wait syncs for all of them.
+//! If no sync of the directory is in flight, the caller runs one. Otherwise the running sync may
+//! miss the caller's change, so the caller waits. The first waiter then syncs for all waiters.
 
 use std::collections::BTreeMap;
 use std::collections::VecDeque;
@@ -14,24 +13,24 @@ use tokio::sync::oneshot;
 use crate::fault::{Fault, planted};
 use crate::volume::{Volume, VolumeError, VolumePath};
 
-/// What those who wait for a sync that has not begun are told.
+/// The callers that wait for a sync that has not begun.
 type Waiting = VecDeque<oneshot::Sender<Turn>>;
 
-/// The directories that are being synced, each with those who wait for the next sync of it.
+/// The directories with a sync in flight, each with the waiters for its next sync.
 #[derive(Debug, Default)]
 pub(super) struct DirSyncs(Mutex<BTreeMap<VolumePath, Waiting>>);
 
-/// What becomes of who waited.
+/// The message that wakes a waiter.
 #[derive(Debug)]
 enum Turn {
-    /// It syncs, for others too.
+    /// The waiter must run the sync, for itself and the other waiters.
     Sync(Leader),
-    /// Another has synced for it.
+    /// Another caller ran the sync, with this result.
     Synced(Result<(), VolumeError>),
 }
 
-/// Whose turn it is to sync a directory. Dropped, it gives the turn to who waits: those that it
-/// was to sync for, if it has not, begin anew.
+/// The right to sync a directory. Dropping it passes that right to the next waiter. If it is
+/// dropped before reporting a result, the waiters in `others` retry.
 #[derive(Debug)]
 struct Leader {
     syncs: Arc<DirSyncs>,
@@ -40,10 +39,10 @@ struct Leader {
 }
 
 impl DirSyncs {
-    /// Makes durable what was done in `dir` before this call.
+    /// Makes all earlier changes to `dir` durable.
     ///
     /// # Errors
-    /// That of the sync, which everybody has who waited for it.
+    /// The error of the sync, which all of its waiters receive.
     pub(super) async fn sync(
         self: &Arc<Self>,
         volume: &Arc<dyn Volume>,
@@ -65,7 +64,7 @@ impl DirSyncs {
         }
     }
 
-    /// The turn to sync, or where it will come.
+    /// Makes the caller the leader, or returns the channel to wait on if a sync is in flight.
     fn enter(self: &Arc<Self>, dir: &VolumePath) -> Result<Leader, oneshot::Receiver<Turn>> {
         let mut syncing = self.0.lock();
         if let Some(waiting) = syncing.get_mut(dir) {
@@ -83,13 +82,13 @@ impl DirSyncs {
 }
 
 impl Leader {
-    /// Ends the turn, and tells those that were waited for.
+    /// Passes on the leadership, and sends the result to this sync's waiters.
     fn tell(mut self, outcome: &Result<(), VolumeError>) {
         let others = std::mem::take(&mut self.others);
-        // The next sync need not wait until they have heard.
+        // Let the next sync start before the waiters are notified.
         drop(self);
         for other in others {
-            // Who is gone needs no answer.
+            // The waiter may have been canceled.
             drop(other.send(Turn::Synced(outcome.clone())));
         }
     }
@@ -110,7 +109,7 @@ impl Drop for Leader {
             dir: self.dir.clone(),
             others,
         };
-        // Not heard, it is dropped, and gives the turn on.
+        // If that waiter was canceled, the new leader is dropped, which wakes the next one.
         drop(next.send(Turn::Sync(leader)));
     }
 }

@@ -1,14 +1,20 @@
-//! Owned files: how exactly one owner writes a file that many brokers can reach, without a lock
-//! and without a clock.
+//! Single-writer files on a shared volume, fenced without locks or clocks (`INV-V1`).
 //!
-//! Each single-writer file belongs to an [`Area`], and an area to the highest *owner epoch* claimed
-//! in it. A writer prepares every change in a *ticket*, a temporary file in the area's directory,
-//! and renames it over the target. A taker claims, names itself in `current.json`, and unlinks the
-//! tickets of all lower epochs before and after that. A writer that still read the old
-//! `current.json` made its ticket before the second unlinking, so its rename either came before the
-//! taker read the target, or has no source any more, however late a file server executes it.
+//! Each file, called a *target*, belongs to an [`Area`]. The area belongs to the highest *owner
+//! epoch* claimed in it. The owner writes every change to a *ticket*, a temporary file in the
+//! area's directory, and renames it over the target. It checks `current.json` after creating the
+//! ticket and before renaming it.
 //!
-//! This module does not know what the files mean, and deletes a target only where it is told to.
+//! A new owner claims its epoch, records itself in `current.json`, and *sweeps* (unlinks) the
+//! tickets of lower epochs both before and after that. A previous owner that still saw itself in
+//! `current.json` created its ticket before the second sweep. Its rename therefore either completes
+//! before the new owner reads the target, or fails for lack of a source, however late a file server
+//! executes it.
+//!
+//! A *mark* is a file that records that a target was written. It distinguishes a lost target from
+//! one that never existed.
+//!
+//! This module does not interpret targets, and deletes one only on request.
 
 mod area;
 mod claim;
@@ -28,17 +34,17 @@ use crate::volume::{Volume, VolumeError, VolumePath};
 pub use area::{Area, PresentOwner, fnv1a128};
 pub use claim::{Claim, Draft};
 
-/// The most bytes of `current.json` that are read.
+/// Maximum size of `current.json` in bytes.
 const CURRENT_MAX: u64 = 64 * 1024;
 
-/// Why an owned file was not read, written or taken over.
+/// A failed read, write or takeover of owned files.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum OwnedError {
-    /// Another epoch owns the area. What was read of it before is out of date; whether the write
-    /// that found out took effect is unknown, and is the new owner's to know.
+    /// The caller is fenced: another epoch owns the area, and earlier reads are out of date. The
+    /// failed write may have taken effect; the new owner reads the outcome.
     #[error("another broker process has taken ownership of these files")]
     Stale,
-    /// A file can't be what was written: it must not be overwritten by a guess.
+    /// A file is corrupt or lost, and must not be overwritten (`INV-V1`).
     #[error("{path} is corrupt: {why}")]
     Damaged {
         /// The file.
@@ -46,10 +52,10 @@ pub enum OwnedError {
         /// What is wrong with it.
         why: String,
     },
-    /// It failed and left no trace.
+    /// The operation failed and changed nothing.
     #[error("{0} (nothing was changed)")]
     NotApplied(#[source] VolumeError),
-    /// It failed and may have taken effect: read the target again before the next decision.
+    /// The operation failed but may have taken effect. Read the target again before relying on it.
     #[error("{0} (the change may have taken effect)")]
     MaybeApplied(#[source] VolumeError),
 }
@@ -63,8 +69,8 @@ pub struct OwnedFiles {
 }
 
 impl OwnedFiles {
-    /// Owned files of `volume`; `random` names the tickets and must not repeat itself within one
-    /// owner epoch.
+    /// Manages the owned files of `volume`. `random` generates ticket names, and must not repeat a
+    /// value within one owner epoch.
     pub fn new(volume: Arc<dyn Volume>, random: Arc<dyn Random>) -> Self {
         Self {
             volume,
@@ -78,8 +84,7 @@ impl OwnedFiles {
         &self.volume
     }
 
-    /// fsyncs `dir`, unless the simulation wants to see what happens without. One sync serves
-    /// everybody who asked before it began.
+    /// fsyncs `dir`. Callers that arrive before the same sync begins share it.
     ///
     /// # Errors
     /// As [`Volume::sync_dir`].
@@ -90,11 +95,10 @@ impl OwnedFiles {
         self.syncs.sync(&self.volume, dir).await
     }
 
-    /// A further handle of an area that `owner` has taken over, beside the one it has already.
+    /// Returns an additional handle for an area that `owner` has already taken over.
     ///
     /// # Errors
-    /// `Stale` when another epoch owns the area, or nobody does; `NotApplied` when that could not
-    /// be found out.
+    /// `Stale` if the area has another owner or none; `NotApplied` if the owner cannot be read.
     pub async fn attach(&self, area: Area, owner: PresentOwner) -> Result<Claim, OwnedError> {
         match self.present_owner(area).await? {
             Some(present) if present == owner => Ok(Claim::new(self.clone(), area, owner)),
@@ -102,11 +106,11 @@ impl OwnedFiles {
         }
     }
 
-    /// Who owns `area` at present; `None` if nobody ever did. By a fresh open, and yet only a
-    /// snapshot: nothing may be written on the strength of it.
+    /// Reads the current owner of `area`; `None` if it never had one. The owner may change at any
+    /// time, so the result alone never authorizes a write.
     ///
     /// # Errors
-    /// `NotApplied` when `current.json` can't be read, `Damaged` when it can't be understood.
+    /// `NotApplied` if `current.json` cannot be read, `Damaged` if it is corrupt.
     pub async fn present_owner(&self, area: Area) -> Result<Option<PresentOwner>, OwnedError> {
         let path = current_path(area);
         let bytes = match self.volume.read(&path, CURRENT_MAX).await {
@@ -127,7 +131,7 @@ fn current_path(area: Area) -> VolumePath {
     area.dir().join("current.json")
 }
 
-/// Unlinks `path`; one that is gone already is as good.
+/// Unlinks `path`. A missing file is not an error.
 async fn remove_if_there(volume: &Arc<dyn Volume>, path: &VolumePath) -> Result<(), VolumeError> {
     match volume.remove(path).await {
         Err(error) if !error.is_not_found() => Err(error),

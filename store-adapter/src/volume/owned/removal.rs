@@ -1,18 +1,17 @@
-//! Unlinking a target whose name may be used again.
+//! Deleting a target whose name may be reused (`INV-V1`).
 //!
-//! Unlinking is not fenced: what an owner has begun may be executed at any later time, also when
-//! another owner has written the target anew. So it is announced by an owned file of the area, the
-//! *intent* `x-<epoch>-<target>`, which is fenced: an owner that has been succeeded makes none, and
-//! a successor finds every one that there is, for it looks behind its second sweep. The intent
-//! goes, durably, when the unlinking was answered; only then may the target be written again.
+//! An unlink cannot be fenced: a file server may execute it arbitrarily late, even after a new
+//! owner has rewritten the target. The owner therefore first writes an *intent*, the owned file
+//! `x-<epoch>-<target>`. A fenced owner cannot create one, and a new owner finds them all because
+//! it lists the area after its second sweep. The intent is durably removed once the unlink has
+//! returned. Only then may the target be written again.
 //!
-//! A target whose intent a successor finds, or of whose unlinking the end is not known, is
-//! *condemned* for ever, by the owned file `c-<target>`: nobody writes or reads it any more, for
-//! somebody may yet unlink it. Its owner goes on under another name, and so does everybody after
-//! it, because nobody unlinks `c-<target>`.
+//! If a new owner finds an intent, or the outcome of an unlink is unknown, the unlink may still be
+//! in flight. The target is then *condemned* by the owned file `c-<target>`: it is never read or
+//! written again. That file is never removed, so this owner and all later ones use another name.
 //!
-//! What counts of both files is that they are there, and their names: what is inside is for people,
-//! and takes and gives nothing when it is damaged.
+//! Only the names of these two files matter. Their content is for operators, and its corruption has
+//! no effect.
 
 use bytes::Bytes;
 
@@ -23,10 +22,10 @@ use crate::fault::{Fault, planted};
 use crate::volume::{DirEntry, VolumeError, VolumePath};
 
 impl Claim {
-    /// Whether somebody may yet unlink `target`, so that it must not be used. It stays so.
+    /// Whether `target` is permanently unusable, because an unlink of it may still be in flight.
     ///
     /// # Errors
-    /// As of [`Claim::put`]: whether it is could not be made certain.
+    /// As for [`Claim::put`], if the condemnation could not be recorded.
     pub async fn is_condemned(&self, target: &VolumePath) -> Result<bool, OwnedError> {
         let doubtful = self.doubtful.lock().contains(target);
         if doubtful {
@@ -36,13 +35,13 @@ impl Claim {
         Ok(!condemned.is_empty() && condemned.contains(&target_name(target)))
     }
 
-    /// Unlinks `target` and its mark: it was never written then. What it says must not matter any
-    /// more. It may be written again when this returns `Ok`. Nothing else may be done with it at
-    /// the same time.
+    /// Unlinks `target` and its mark, so that it reads as never written. Its content must be
+    /// obsolete, and no other operation on it may run concurrently. It may be written again after
+    /// this returns `Ok`.
     ///
     /// # Errors
     /// `Stale`: the area has another owner, and nothing was unlinked. `NotApplied`: nothing was
-    /// unlinked. `MaybeApplied`: ask [`Claim::is_condemned`] before the target is used.
+    /// unlinked. `MaybeApplied`: call [`Claim::is_condemned`] before using the target.
     pub async fn remove(&self, target: &VolumePath) -> Result<(), OwnedError> {
         let epoch = self.area().epoch_text(self.epoch());
         let name = intent_name(&epoch, &target_name(target));
@@ -66,7 +65,7 @@ impl Claim {
         OwnedError::MaybeApplied(error)
     }
 
-    /// In this order a crash leaves a target without a mark, not one that seems lost.
+    /// Removes the mark before the target, so that a crash never makes the target look lost.
     pub(super) async fn unlink(&self, target: &VolumePath) -> Result<(), VolumeError> {
         self.marked.lock().remove(target);
         if let Some(spare) = self.take_spare(target) {
@@ -92,8 +91,8 @@ impl Claim {
         Ok(())
     }
 
-    /// Takes note of what is announced and condemned among an area's names, as they are behind the
-    /// second sweep.
+    /// Loads the condemned targets and condemns every target that has an intent. `names` must have
+    /// been listed after the second sweep.
     pub(super) async fn note_condemned(&self, names: &[DirEntry]) -> Result<(), OwnedError> {
         let condemned = names.iter().filter_map(|entry| condemned(&entry.name));
         self.condemned.lock().extend(condemned.map(str::to_owned));
@@ -107,7 +106,7 @@ impl Claim {
             let intent = self.area().dir().join(&entry.name);
             match self.volume().read(&intent, MARK_LEN_MAX).await {
                 Ok(inside) => self.record(target, inside).await?,
-                // Who announced it had its answer.
+                // The previous owner removed the intent, so its unlink has completed.
                 Err(error) if error.is_not_found() => {}
                 Err(error) => return Err(OwnedError::NotApplied(error)),
             }

@@ -1,9 +1,9 @@
 //! Replacing a file that changes often: the replaced file becomes the next ticket, a *spare*.
 //!
 //! Overwriting a file costs half as much as creating one and freeing another. A spare is fenced
-//! like any ticket: it exists before the owner is read, and a taker unlinks it. It is overwritten
-//! only after the directory sync that made its replacement durable, and only if nobody else can
-//! read it. After any failure it is unlinked, so its name never serves a second attempt.
+//! like any ticket: it exists before the ownership check, and a new owner unlinks it. It is
+//! overwritten only after the directory sync that made its replacement durable, and only if no
+//! reader can still see it. After any failure it is unlinked, so a retry never reuses its name.
 
 use std::sync::Arc;
 
@@ -66,7 +66,7 @@ impl Claim {
             Err(error) if error.is_not_found() && self.check().await == Err(OwnedError::Stale) => {
                 return Err(OwnedError::Stale);
             }
-            // Unlike after a rename, a ticket that still exists proves nothing.
+            // A swap may keep the ticket's name, so its existence does not show the outcome.
             Err(error) => return Err(OwnedError::MaybeApplied(error)),
         };
         let synced = self.files.sync_dir(&target.parent()).await;

@@ -1,4 +1,7 @@
-//! Taking an area over: claim, ticket, sweep, name the owner, sweep again.
+//! Takeover of an area, which fences all previous owners (`INV-V1`).
+//!
+//! The new owner creates its claim file, writes a ticket for `current.json`, and stops if it sees a
+//! higher claim. It then sweeps older tickets, renames its own into place, and sweeps again.
 
 use super::area::{claim_epoch, ticket_epoch};
 use super::claim::{Claim, Ticket};
@@ -7,20 +10,20 @@ use crate::fault::{Fault, planted};
 use crate::ids::{BrokerId, OwnerEpoch};
 use crate::volume::{DirEntry, VolumeError};
 
-/// How often a number that was taken meanwhile is followed by a higher try.
+/// Maximum number of attempts when other processes keep claiming the next number first.
 const CLAIM_TRIES: u32 = 64;
 
 impl OwnedFiles {
-    /// Takes `area` over for `owner.epoch`: when it returns, no write of a lower epoch can happen
-    /// any more, and the area's targets may be read. May be repeated for the same epoch by the
-    /// same instance after an error, once the claim handle of the attempt before is out of use.
+    /// Takes over `area` for `owner.epoch`. On success, no write of a lower epoch can take effect,
+    /// and the area's targets may be read. After an error, the same instance may retry with the
+    /// same epoch, once the previous attempt's handle is no longer in use.
     ///
-    /// For slots, group slots and shards; [`OwnedFiles::claim_next`] for the other areas.
+    /// Use it for transaction slots, group slots and shards, and [`OwnedFiles::claim_next`] for the
+    /// other areas.
     ///
     /// # Errors
-    /// `Stale` when a higher epoch claimed the area (or, in an area that counts claims, this one
-    /// is taken). After `NotApplied` or `MaybeApplied` the area may be claimed and not yet taken
-    /// over: try again.
+    /// `Stale` if a higher epoch claimed the area or, where the epoch is a counter, this number is
+    /// taken. After `NotApplied` or `MaybeApplied`, the takeover may be incomplete: retry.
     pub async fn take_over(&self, area: Area, owner: PresentOwner) -> Result<Claim, OwnedError> {
         self.make_area(area).await?;
         match self.make_claim(area, owner.epoch).await {
@@ -36,7 +39,7 @@ impl OwnedFiles {
     /// `instance` is `None`.
     ///
     /// # Errors
-    /// `Stale` when others claim again and again; `NotApplied` and `MaybeApplied`: try again.
+    /// `Stale` if other processes win every attempt. Retry after `NotApplied` or `MaybeApplied`.
     pub async fn claim_next(
         &self,
         area: Area,
@@ -56,7 +59,7 @@ impl OwnedFiles {
                 Err(VolumeError::AlreadyExists { .. }) => highest = number,
                 Err(error) => return Err(OwnedError::NotApplied(error)),
                 Ok(()) => match self.take(area, owner).await {
-                    // This listing is fresh, for it comes after an own create.
+                    // This listing is fresh, because it follows our own create.
                     Err(OwnedError::Stale) => {
                         highest = number.max(self.highest_claim(area).await?);
                     }
@@ -87,7 +90,7 @@ impl OwnedFiles {
             .unwrap_or(0))
     }
 
-    /// Step 1: `own-<epoch>`, exclusively; durable where the number itself is what counts.
+    /// Creates `own-<epoch>` exclusively. A counter is also synced, so that it is never reused.
     async fn make_claim(&self, area: Area, epoch: OwnerEpoch) -> Result<(), VolumeError> {
         let name = format!("own-{}", area.epoch_text(epoch));
         let file = self.volume().create_new(&area.dir().join(&name)).await?;
@@ -98,7 +101,7 @@ impl OwnedFiles {
         Ok(())
     }
 
-    /// Steps 2 to 6. The claim exists.
+    /// Completes the takeover after the claim file has been created.
     async fn take(&self, area: Area, owner: PresentOwner) -> Result<Claim, OwnedError> {
         let claim = Claim::new(self.clone(), area, owner);
         let (ticket, file) = claim.new_ticket(false).await?;
@@ -126,7 +129,7 @@ impl OwnedFiles {
             .await
         {
             Ok(()) => {}
-            // A higher taker swept the ticket, or a restarted NFS server got the request twice.
+            // A higher epoch swept the ticket, or a restarted NFS server got the request twice.
             Err(error) if error.is_not_found() => {
                 self.names_unless_outbid(&claim).await?;
                 return Err(OwnedError::MaybeApplied(error));
@@ -136,7 +139,7 @@ impl OwnedFiles {
         if !planted(Fault::NoSecondSweep) {
             names = self.names_in(&claim).await?;
             if self.sweep(&claim, &names, None).await? {
-                // What was swept may have become something else before.
+                // A listed ticket may have been renamed before its unlink, so list again.
                 names = self.names_in(&claim).await?;
             }
             claim.note_condemned(&names).await?;
@@ -145,7 +148,7 @@ impl OwnedFiles {
         Ok(claim)
     }
 
-    /// Steps 3 and 4: gives up before a higher claim, and unlinks lower tickets.
+    /// Fails with `Stale` if there is a higher claim. Otherwise runs the first sweep.
     async fn give_way_or_sweep(
         &self,
         claim: &Claim,
@@ -164,14 +167,14 @@ impl OwnedFiles {
         Ok(names)
     }
 
-    /// The area's names. Fresh, for it follows an own create (step 3) or rename (step 6) there.
+    /// Lists the area. The listing is fresh, because it follows our own create or rename there.
     async fn names_in(&self, claim: &Claim) -> Result<Vec<DirEntry>, OwnedError> {
         let names = self.volume().list(&claim.area().dir()).await;
         names.map_err(OwnedError::NotApplied)
     }
 
-    /// Unlinks every ticket of a lower epoch, and what an earlier attempt of this epoch left.
-    /// Whether there was any.
+    /// Unlinks the tickets of lower epochs and of this epoch's earlier attempts, except `own`.
+    /// Returns whether there were any.
     async fn sweep(
         &self,
         claim: &Claim,
@@ -192,7 +195,7 @@ impl OwnedFiles {
     }
 
     /// Removes lower claims, and deleted files that were open on an NFS client when it died.
-    /// Neither decides anything.
+    /// Neither affects correctness, so failures are only logged.
     async fn remove_obsolete(&self, claim: &Claim, names: &[DirEntry]) {
         let dir = claim.area().dir();
         for DirEntry { name, .. } in names {
