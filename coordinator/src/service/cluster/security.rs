@@ -1,5 +1,5 @@
-//! ACLs and SCRAM credentials on the volume. The controller writes them. Every broker's watcher
-//! reads them, the controller's too, so a copy in memory has one source.
+//! ACLs and SCRAM credentials on the volume. The controller writes them. Every broker, including
+//! the controller, loads them through its watcher, so the in-memory copy has a single source.
 //!
 //! A file that cannot be read never counts as empty. `cluster.json` lists the files that have been
 //! written, so that a lost one is noticed.
@@ -31,15 +31,15 @@ use crate::volume::layout::{Place, security_path};
 const ACLS: &str = "acls";
 const CREDENTIALS: &str = "credentials";
 const DECOY: &str = "decoy";
-/// Enough of a file to hold its revision.
+/// Length of a file's prefix that contains its revision.
 const HEAD_LEN: usize = 96;
 
-/// The field of `cluster.json` that says that a file has been written.
+/// The name of the `cluster.json` field that records that a file has been written.
 fn mark(name: &str) -> String {
     format!("{name}Written")
 }
 
-/// The last good copies of both files.
+/// The last valid copies of the ACL and credential files.
 #[derive(Debug, Clone, Default)]
 #[non_exhaustive]
 pub struct SecurityView {
@@ -55,7 +55,7 @@ pub struct SecurityView {
 }
 
 impl SecurityView {
-    /// Whether either file was loaded again between two views.
+    /// Whether either file was reloaded between two views.
     pub fn differs(&self, other: &Self) -> bool {
         let copies = |it: &Self| {
             (
@@ -127,7 +127,7 @@ impl Controller {
         (self.files.replace_private(&security_path(DECOY), &file)).await
     }
 
-    /// `None` also if the file is missing or corrupt.
+    /// The first credential in a file; `None` if the file is empty, missing or corrupt.
     async fn first_credential(&self, name: &str) -> Result<Option<Credential>, OwnedError> {
         let (path, max) = (security_path(name), SecurityFile::<Credential>::LEN_MAX);
         match self.files.files().volume.read(&path, max).await {
@@ -137,7 +137,8 @@ impl Controller {
         }
     }
 
-    /// Reads the file each time, so no earlier outcome can be unknown.
+    /// Applies `edit` to a file. Rereads it each time, so an earlier failed write needs no
+    /// tracking.
     async fn edit<T>(&mut self, name: &str, edit: Edit<T>) -> Result<(), NodeError>
     where
         T: Ord + Clone + Serialize + DeserializeOwned,
@@ -164,7 +165,7 @@ impl Controller {
         let mut file = SecurityFile::new(self.env.uuid(), before.clone());
         edit(&mut file.entries);
         if file.entries != before {
-            // With room for the checksum.
+            // Allow 64 bytes for the checksum.
             if format::encode(&file).is_ok_and(|bytes| bytes.len() as u64 + 64 > max) {
                 let why = format!("{path} would exceed its limit of {} MiB", max >> 20);
                 return Err(NodeError::Unavailable(why));
@@ -180,7 +181,7 @@ impl Controller {
     }
 }
 
-/// What the watcher has read of one file: its size and its start.
+/// A file's size and prefix when last read, used to detect changes.
 #[derive(Debug, Default)]
 struct Seen(Option<(u64, Bytes)>);
 
@@ -200,7 +201,7 @@ impl Seen {
                 return Ok(None);
             }
             let bytes = volume.read(&path, SecurityFile::<T>::LEN_MAX).await?;
-            // Nothing takes effect that a power cut could undo.
+            // Sync first, so that a power cut cannot undo a change that has taken effect.
             volume.sync_dir(&path.parent()).await.map(|()| Some(bytes))
         };
         let bytes = match read.await {
@@ -216,7 +217,7 @@ impl Seen {
     }
 }
 
-/// The watcher's knowledge of the files.
+/// The watcher's change detection for the security files.
 #[derive(Debug)]
 pub(super) struct Follower {
     acls: Seen,
@@ -225,7 +226,7 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    /// One that expects the files that `cluster.json` lists.
+    /// Creates a follower that treats a missing file as an error if `cluster.json` lists it.
     pub(super) async fn new(files: &Files) -> Result<Self, String> {
         let path = Place::Cluster.path();
         let bytes = files.volume.read(&path, ClusterFile::LEN_MAX).await;
@@ -279,13 +280,13 @@ impl ClusterNode {
         loaded.await.unwrap_or_else(stopped)
     }
 
-    /// ACLs and credentials as they are now.
+    /// The current ACLs and credentials.
     pub fn security(&self) -> Arc<SecurityView> {
         self.standing.security.read().clone()
     }
 
-    /// Edits the ACLs, as the controller. They are durable and in effect here when it returns.
-    /// After `Unavailable` either the old or the new ones hold.
+    /// Edits the ACLs; only the controller can. On success they are durable and in effect on this
+    /// broker. After `Unavailable` either the old or the new ACLs apply.
     pub async fn change_acls<R: Send + 'static>(
         &self,
         edit: impl FnOnce(&mut BTreeSet<Acl>) -> R + Send + 'static,
@@ -293,7 +294,7 @@ impl ClusterNode {
         self.change_security(Change::Acls, edit).await
     }
 
-    /// The same for the credentials.
+    /// Like [`ClusterNode::change_acls`], for SCRAM credentials.
     pub async fn change_credentials<R: Send + 'static>(
         &self,
         edit: impl FnOnce(&mut BTreeSet<Credential>) -> R + Send + 'static,

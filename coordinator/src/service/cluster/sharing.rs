@@ -1,5 +1,5 @@
-//! The controller of several brokers: it admits them, balances them, and publishes its topics in
-//! the assignment.
+//! The controller's work on a shared volume: admitting brokers, rebalancing, and publishing topic
+//! metadata in the assignment.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,11 +21,11 @@ use crate::volume::format::{
 };
 use crate::volume::layout::{self, Place};
 
-/// How long membership must be unchanged before anything is moved for balance.
+/// How long membership must be unchanged before rebalancing starts.
 const STABLE_FOR: Duration = Duration::from_secs(5);
 
 impl Controller {
-    /// Takes the members that the next assignment lists.
+    /// Sets the members for the next assignment. An incompatible broker counts as dead.
     pub(super) fn set_members(&mut self, members: &[Member]) {
         let mut members = members.to_vec();
         for member in &mut members {
@@ -53,7 +53,7 @@ impl Controller {
         self.dirty = true;
     }
 
-    /// Plans one step of balancing with the next commit, if one is due.
+    /// Schedules one rebalancing step for the next commit, if one is due.
     pub(super) fn plan_balancing(&mut self) {
         let is_enabled = self.membership.as_ref().is_some_and(|own| own.rebalance);
         let is_stable = self.env.clock.monotonic() >= self.changed_at + STABLE_FOR;
@@ -72,8 +72,8 @@ impl Controller {
         self.cluster.version >= SHARED_VERSION
     }
 
-    /// What must be durable before an assignment lists a second live broker: the secret, and the
-    /// version that keeps older binaries off the volume.
+    /// Writes the cluster secret, and the layout version that keeps older releases off the volume.
+    /// Both must be durable before an assignment lists a second live broker.
     pub(super) async fn prepare_sharing(&mut self) -> Result<(), OwnedError> {
         let live = self.members.iter().filter(|member| member.is_live());
         let is_wanted = self.is_shared() || live.count() > 1;
@@ -157,7 +157,8 @@ pub(super) fn view_of(file: &AssignmentFile) -> Option<ClusterView> {
     })
 }
 
-/// `None` if there is no valid secret. It is never copied to quarantine, which others can read.
+/// Reads the cluster secret; `None` if it is missing or corrupt. It is never copied to quarantine,
+/// which other users can read.
 pub(super) async fn read_secret(files: &Files) -> Result<Option<Secret>, VolumeError> {
     let path = layout::secret_path();
     let bytes = match files.volume.read(&path, SecretFile::LEN_MAX).await {

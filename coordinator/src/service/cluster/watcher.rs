@@ -1,5 +1,5 @@
-//! The io task that writes this broker's heartbeat, watches the other brokers, and follows the
-//! assignment. It waits for no other work, so snapshots cannot make a broker look dead.
+//! The I/O task that writes this broker's heartbeat, watches the other brokers, and follows the
+//! assignment. It waits for no other work, so slow snapshot writes cannot make a broker look dead.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,12 +23,12 @@ use crate::volume::layout::{self, Place};
 
 /// The default interval between heartbeats.
 pub(super) const HEARTBEAT: Duration = Duration::from_secs(1);
-/// How often a clustered broker reads the others' files per heartbeat.
+/// How many times per heartbeat interval a clustered broker polls the other brokers' files.
 const POLLS_PER_BEAT: u32 = 4;
-/// Enough of the assignment to hold its controller epoch and version.
+/// Length of the assignment's prefix that contains its controller epoch and version.
 const HEAD_LEN: usize = 96;
 
-/// What the task is asked to do. Refreshes are bounded by the requests that the broker admits.
+/// A command to the watcher. Queued refreshes are bounded by the requests that the broker admits.
 #[derive(Debug)]
 pub(super) enum Order {
     Refresh(oneshot::Sender<bool>),
@@ -38,7 +38,7 @@ pub(super) enum Order {
     Stop(oneshot::Sender<Result<(), OwnedError>>),
 }
 
-/// What the watcher shares with the node's other task.
+/// State shared by the watcher and the node's main I/O task.
 #[derive(Debug, Clone)]
 pub(super) struct Shared {
     pub(super) ports: Arc<Ports>,
@@ -62,7 +62,7 @@ pub(super) struct Watcher {
     watched_at: Duration,
     /// When the roster last changed, or the cluster last lacked a controller.
     disturbed_at: Duration,
-    /// Whether the next poll can wait for the next heartbeat.
+    /// Whether the cluster is idle, so that the next poll can wait for the next heartbeat.
     is_resting: bool,
     /// The beginning of the last assignment that was read, and whether the view includes it.
     head: (Bytes, bool),
@@ -96,7 +96,7 @@ impl Watcher {
         watcher
     }
 
-    /// Works until it is stopped or no handle is left.
+    /// Runs until it is stopped or every handle is dropped.
     pub(super) async fn run(mut self, mut orders: mpsc::UnboundedReceiver<Order>) {
         let ports = self.shared.ports.clone();
         let (clock, interval) = (&ports.env.clock, ports.heartbeat_interval());
@@ -186,13 +186,14 @@ impl Watcher {
             || (self.others.values()).any(|other| other.health(timeout) != Some(Health::Dead))
     }
 
-    /// Reads what the other brokers write. Returns whether the view is up to date.
+    /// Polls the controller role, the registrations and the assignment. Returns whether the view is
+    /// up to date.
     async fn watch(&mut self, membership: &Membership) -> bool {
-        // Before the registrations, so that the holder's is at least as new.
+        // Read the controller role first, so that its holder's registration is at least as new.
         let seat = self.seat().await;
         let now = self.shared.files.clock.monotonic();
-        // Time counts only while this broker's own access works: a stalled volume or a pause of
-        // this process must not make the others look dead.
+        // Count time only while this broker's own heartbeat succeeds, and cap each step: a stalled
+        // volume or a pause of this process must not make the others look dead.
         let elapsed = now.saturating_sub(std::mem::replace(&mut self.watched_at, now));
         let (interval, timeout) = (membership.heartbeat_interval, membership.session_timeout);
         let limit = interval / if self.is_resting { 1 } else { 2 };
@@ -210,7 +211,7 @@ impl Watcher {
         match (is_clustered, is_current) {
             (false, _) => standing.set_lease(None),
             (true, true) => standing.set_lease(Some(self.beat_at + timeout)),
-            // A lone broker that another one has replaced.
+            // This was a single broker, and another one has replaced it.
             (true, false) if !self.head.1 => standing.set_lease(Some(now)),
             (true, false) => {}
         }
@@ -222,12 +223,13 @@ impl Watcher {
         is_current
     }
 
-    /// The seat cannot become vacant without a change of the roster, which ends a rest.
+    /// Whether to skip reading the controller role. That is safe while idle, because the role
+    /// cannot become vacant without a roster change, which ends the idle period.
     fn skips_seat(&self) -> bool {
         self.shared.standing.is_leading() || self.is_resting
     }
 
-    /// `None` if it is skipped, or the area cannot be read.
+    /// Reads the state of the controller role; `None` if the read is skipped or fails.
     async fn seat(&self) -> Option<Seat> {
         if self.skips_seat() {
             return None;
@@ -236,7 +238,7 @@ impl Watcher {
         let highest_claim = owned.highest_claim(Area::Controller).await.ok()?;
         let holder = match owned.present_owner(Area::Controller).await {
             Ok(holder) => holder,
-            // That file is not synced, so a power cut may tear it.
+            // The owner file is not synced, so a power cut may tear it.
             Err(OwnedError::Damaged { .. }) => None,
             Err(_) => return None,
         };
@@ -321,7 +323,7 @@ impl Watcher {
         members
     }
 
-    /// Shows the assignment on the volume if it is newer. Returns whether the view includes it.
+    /// Publishes the assignment on the volume if it is newer. Returns whether the view includes it.
     async fn follow(&mut self) -> Result<bool, VolumeError> {
         let (files, path) = (&self.shared.files, Place::Assignment.path());
         let empty_since = self.empty_since.take();
@@ -346,16 +348,16 @@ impl Watcher {
             Ok(file) if (file.controller_epoch, file.assignment_version) <= age => true,
             Ok(file) => match sharing::view_of(&file) {
                 Some(view) => {
-                    // If a power cut undid this assignment, its epochs could be given out again.
+                    // Sync first: if a power cut undid this assignment, its epochs could be reused.
                     files.volume.sync_dir(&path.parent()).await?;
                     standing::show(&self.shared.view, view);
                     true
                 }
-                // Written by a lone controller, which may be this process.
+                // Written by the controller of an unshared volume, which may be this process.
                 None => file.controller == files.broker,
             },
             Err(error) => {
-                // Safety rests on claims, so the broker keeps serving with its last view.
+                // Safety depends on claims, so the broker keeps serving with its last view.
                 files.damaged(&path, error.to_string(), Some(bytes)).await;
                 true
             }
@@ -364,7 +366,8 @@ impl Watcher {
         Ok(is_included)
     }
 
-    /// A new controller replaces a secret that it cannot read.
+    /// Reads the cluster secret once per controller epoch, because a new controller replaces a
+    /// secret that it cannot read.
     async fn read_secret(&mut self) {
         let assignment = self.shared.view.borrow().assignment.clone();
         if !assignment.is_shared || self.secret_epoch == Some(assignment.controller_epoch) {
