@@ -1,9 +1,9 @@
-//! The request stack: the page to read first.
+//! The tower stack that every request passes through. Start reading here.
 //!
-//! Outer to inner, one push a line. A layer either ends the request early, changes it, or brackets
-//! what is inside; everything else is a function. Layers are composed statically and boxed at two
-//! seams: the entry ([`Stack`]) and the call of the service. No layer may wait for anything
-//! unbounded, and `poll_ready` is always ready: back-pressure is the reader that stops reading.
+//! Layers are listed from outermost to innermost. A layer ends a request early, transforms it, or
+//! wraps the inner call; all other logic is plain functions. Layers are composed statically and
+//! boxed only at the entry ([`Stack`]) and at the service call. No layer may wait without a bound.
+//! `poll_ready` is always ready: a connection applies backpressure by not reading.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub fn compose(service: impl ApiService, metrics: &Arc<Metrics>, clock: &Arc<dyn
     guarded(service, metrics, clock, (None, FaultLayer(None)))
 }
 
-/// The same with the security settings of a broker, and its injected faults.
+/// Like [`compose`], with a broker's security settings and injected faults.
 pub(crate) fn guarded(
     service: impl ApiService,
     metrics: &Arc<Metrics>,
@@ -43,19 +43,19 @@ pub(crate) fn guarded(
 ) -> Stack {
     BoxCloneSyncService::new(
         ServiceBuilder::new()
-            // Outermost, so that refusals and panics are counted and timed too.
+            // Outermost, so that rejections and panics are counted and timed too.
             .layer(ObserveLayer::new(Arc::clone(metrics), Arc::clone(clock)))
-            // Nothing below can end more than its own connection: errors and panics stop here.
+            // Errors and panics stop here, so they close at most their own connection.
             .layer(RescueLayer)
-            // No byte of a body is looked at for a key or version that is not offered.
+            // Rejects an unsupported API key or version before the body is parsed.
             .layer(VersionGateLayer::new())
             // Nothing below sees a client that has yet to authenticate, except for ApiVersions.
             .layer(AuthenticateLayer(
                 broker.and_then(|it| it.security()).cloned(),
             ))
-            // The bytes were admitted by the reader; from here on the answer holds them.
+            // Keeps the request's bytes charged to the memory budget until its response is written.
             .layer(AdmitLayer)
-            // The guard walks every byte before the decoder does: the decoder trusts its input.
+            // Validates the frame before decoding, because the decoder trusts its input (`INV-W1`).
             .layer(GuardDecodeLayer)
             // Nothing below sees a name that the ACLs deny.
             .layer(AuthorizeLayer(broker.cloned()))

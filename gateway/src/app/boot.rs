@@ -1,7 +1,7 @@
-//! From settings to a broker on a volume: the order in which its parts come up and go down.
+//! Starts and stops a broker's components in order.
 //!
-//! Up: volume, claims of the node, index, shards of the store, producer ids, partitions. Down: the
-//! reverse, after requests were drained.
+//! Startup order: volume, ownership claims, index, shards, producer IDs, partitions. Shutdown runs
+//! in reverse, after requests are drained.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -42,7 +42,7 @@ pub use crate::config::StoreKind;
 use crate::config::groups;
 use crate::protocol::features::{TRANSACTION_VERSION, transaction_version};
 
-/// How long a broker that stops waits for the files of its transaction slots.
+/// How long shutdown waits for each flush of transaction slots or history.
 pub(super) const FLUSH_FOR: Duration = Duration::from_secs(2);
 
 /// A listener as clients see it.
@@ -50,14 +50,14 @@ pub(super) const FLUSH_FOR: Duration = Duration::from_secs(2);
 pub struct NamedListener {
     /// Its name (`PLAINTEXT`).
     pub name: String,
-    /// What clients are told.
+    /// Its advertised address.
     pub advertised: Advertised,
 }
 
-/// Everything a broker needs to come up.
+/// The settings needed to start a broker.
 #[derive(Debug, Clone)]
 pub struct BootConfig {
-    /// This broker's number (`node.id`).
+    /// The broker ID (`node.id`).
     pub broker_id: BrokerId,
     /// Version of the software.
     pub version: String,
@@ -69,23 +69,23 @@ pub struct BootConfig {
     pub flush: FlushPolicy,
     /// Bytes of a journal file (`journal.segment.bytes`).
     pub journal_segment_bytes: u64,
-    /// Bytes that may wait for the writer of a shard. Admission keeps requests well below.
+    /// Queue limit of a shard's writer, in bytes. The request budget keeps usage well below it.
     pub journal_queue_bytes: usize,
     /// Listeners, in the order of the sockets.
     pub listeners: Vec<NamedListener>,
     /// Settings of the broker's services.
     pub broker: BrokerConfig,
-    /// What the journal counts into.
+    /// The counters that the journal updates.
     pub journal_counters: Arc<JournalCounters>,
-    /// What watches the volume for space, if anything does.
+    /// The volume's free space monitor, if any.
     pub space: Option<SpaceWatch>,
-    /// Whether who owns what is decided elsewhere; a lone broker decides itself.
+    /// Whether the assignment is managed externally. A standalone broker writes its own.
     pub assigned: bool,
-    /// Room that appends leave on the volume (`journal.reserved.bytes`).
+    /// Disk space that appends must leave free (`journal.reserved.bytes`).
     pub reserve: Reserve,
 }
 
-/// What is outside the process.
+/// The broker's external dependencies.
 #[derive(Debug, Clone)]
 pub struct Outside {
     /// The shared directory tree.
@@ -101,7 +101,7 @@ pub struct Outside {
 }
 
 impl Outside {
-    /// This host and the shared files on `volume`; what is local, in `index_dir`.
+    /// Uses the real host, with shared files on `volume` and local files in `index_dir`.
     pub fn real(env: &Env, volume: Arc<dyn Volume>, index_dir: &Path) -> Self {
         Self {
             volume,
@@ -113,7 +113,7 @@ impl Outside {
     }
 }
 
-/// Why a broker did not come up.
+/// Why a broker failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum BootError {
     /// The node did not start.
@@ -122,15 +122,15 @@ pub enum BootError {
     /// A shard could not be opened.
     #[error("failed to open shard {shard}: {error}")]
     Shard {
-        /// Its number.
+        /// The shard's number.
         shard: u32,
-        /// Why.
+        /// The cause.
         error: StoreError,
     },
 }
 
 impl BootError {
-    /// What there was no space for, if that is why.
+    /// The path that could not be written, if the cause is a full disk.
     pub fn no_space(&self) -> Option<&str> {
         match self {
             Self::Node(StartError::Volume(VolumeError::NoSpace { path })) => Some(path),
@@ -139,21 +139,21 @@ impl BootError {
     }
 }
 
-/// A broker that is up.
+/// A started broker, without its listeners.
 #[derive(Debug)]
 pub struct Running {
     /// Its services.
     pub broker: Arc<Broker>,
-    /// Its place in the cluster.
+    /// Its cluster membership.
     pub node: ClusterNode,
-    /// What became of transactions.
+    /// The transaction history.
     pub history: Arc<History>,
-    /// Markers that are held on purpose.
+    /// Injected faults that hold markers.
     pub holds: Arc<Holds>,
 }
 
 impl Running {
-    /// Brings a broker up.
+    /// Starts a broker on the configured store.
     ///
     /// # Errors
     /// See [`BootError`].
@@ -161,7 +161,7 @@ impl Running {
         Self::join(env, outside, config, None, None).await
     }
 
-    /// Brings a broker up on a store whose shards are not open yet.
+    /// Starts a broker on a store whose shards are not open yet.
     ///
     /// # Errors
     /// See [`BootError`].
@@ -174,7 +174,7 @@ impl Running {
         Self::join(env, outside, config, None, Some(store)).await
     }
 
-    /// Brings a broker up. With `sharing` it joins the brokers that run on the volume, and
+    /// Starts a broker. With `sharing` it joins the brokers that run on the volume, and
     /// [`Outside::peers`] is not used. Without a `store`, the configured one is used.
     ///
     /// # Errors
@@ -188,7 +188,8 @@ impl Running {
     ) -> Result<Self, BootError> {
         let (mut index, peers) = (Arc::clone(&outside.index), Arc::clone(&outside.peers));
         let membership = sharing.as_ref().map(|sharing| sharing.membership.clone());
-        // First of all: it refuses a double start, which the index would only wait for.
+        // Start the node first: it rejects a duplicate process, whereas the index would wait for
+        // it.
         let node = start_node(&env, outside, &config, membership).await?;
         if let Some(sharing) = sharing.as_ref().filter(|_| node.is_shared()) {
             index = sharing.index.clone().unwrap_or(index);
@@ -294,17 +295,17 @@ impl Running {
         drop(txns::spawn(&self.broker, "slots", follow));
     }
 
-    /// What the admin surface sees of transactions, and does about them.
+    /// The admin API's transaction queries and actions.
     pub fn txn_views(&self, env: &Env) -> Arc<dyn TxnViews> {
         Transactions::new(env, self, None)
     }
 
-    /// Whether a later process owns what this one owned.
+    /// Whether a newer process has fenced this one.
     pub fn is_fenced(&self) -> bool {
         *self.node.status().borrow() == NodeStatus::Fenced
     }
 
-    /// Takes the broker down: snapshots, store, claims. Requests must be drained.
+    /// Writes snapshots, closes the store and releases ownership. Drain requests first.
     pub async fn stop(&self) {
         if let Err(error) = self.node.drain().await {
             tracing::warn!(%error, "failed to mark this broker as draining");
@@ -340,8 +341,8 @@ async fn open_shards(
     Ok(shards.into_iter().collect())
 }
 
-/// Goes on without a shard that is damaged, or for which there is no space now: the others serve,
-/// and this one is answered with retriable errors.
+/// Lets startup continue if a shard is corrupt, out of disk space or reassigned. Requests for that
+/// shard get retriable errors.
 async fn leave_closed(
     node: &ClusterNode,
     shard: ShardId,
@@ -354,12 +355,12 @@ async fn leave_closed(
             node.report_damage(path, why).await;
             Ok(())
         }
-        // Said once where it began, and tried again until there is.
+        // A full disk is logged once, where it is detected. The repair task retries.
         StoreError::Full { .. } => {
             tracing::debug!(shard, %error, "shard is offline until disk space is freed");
             Ok(())
         }
-        // It has moved on already.
+        // Another broker has already taken it over.
         StoreError::Fenced if node.is_shared() => Ok(()),
         _ => Err(BootError::Shard { shard, error }),
     }
@@ -376,7 +377,7 @@ fn queue_passes(env: &Env, node: &ClusterNode, offsets: &Offsets) -> QueuePasses
     }
 }
 
-/// The fences of every broker, in force before anything is served.
+/// Loads the fences of all brokers, so that they apply before any request is served.
 async fn start_fences(env: &Env, node: &ClusterNode, config: &BrokerConfig) -> Fences {
     let files: Arc<dyn FenceFiles> = node.fence_files();
     let fences = Fences::start(env, files, config.producer_id_expiration_ms);

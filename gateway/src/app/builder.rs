@@ -1,4 +1,4 @@
-//! The settings of a broker that a program embeds.
+//! Configures and starts an embedded broker.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use store_adapter::volume::Volume;
 use super::gateway::{Gateway, StartError};
 use crate::config::{Config, Origin, Settings};
 
-/// Settings of a broker that is to start.
+/// A builder for a [`Gateway`].
 #[derive(Debug, Clone, Default)]
 pub struct Builder {
     settings: Settings,
@@ -24,27 +24,26 @@ impl Builder {
         self
     }
 
-    /// Free ports, and nothing that outlives the process: for tests.
+    /// Uses free ports and in-memory storage, for tests.
     pub fn ephemeral(self) -> Self {
         self.free_ports().set("store", "memory:")
     }
 
-    /// Free ports on loopback.
+    /// Listens on free loopback ports.
     pub fn free_ports(self) -> Self {
         self.set("listeners", "PLAINTEXT://127.0.0.1:0")
             .set("admin.listen", "127.0.0.1:0")
     }
 
-    /// Keeps everything in `dir`.
+    /// Sets the data directory (`log.dirs`).
     pub fn data_dir(self, dir: impl Into<PathBuf>) -> Self {
         let dir = dir.into();
         self.set("log.dirs", &dir.to_string_lossy())
     }
 
-    /// Keeps the files that brokers share on `volume` instead of in the data directory: for a
-    /// volume that is no directory, or that counts, delays or fails what is done to it. With
-    /// `store` `memory:` or `strict:` it is not used; with `layout=kv` sled opens its files in the
-    /// data directory itself.
+    /// Keeps the shared files on `volume` instead of in the data directory, for example to count,
+    /// delay or fail file operations. The `memory:` and `strict:` stores ignore it. With
+    /// `layout=kv`, sled still opens its own files in the data directory.
     pub fn volume(self, volume: Arc<dyn Volume>) -> Self {
         Self {
             volume: Some(volume),

@@ -22,20 +22,20 @@ use crate::net::server::Listener;
 
 /// The default size of a journal file in a cluster. A takeover scans the active file.
 const SHARED_SEGMENT_BYTES: u64 = 32 << 20;
-/// Between two attempts to open the peer port.
+/// Interval between attempts to bind the peer port.
 const BIND_AGAIN: Duration = Duration::from_secs(5);
-/// Between two checks of whether the hand-over is done.
+/// Interval between checks of whether the hand-over is done.
 const HAND_OVER_STEP: Duration = Duration::from_millis(20);
-/// How long a broker that holds nothing keeps telling its clients where to go.
+/// How long a broker keeps redirecting clients after it has handed everything over.
 const LINGER: Duration = Duration::from_millis(300);
 
 /// What a broker needs to share a volume with others.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Sharing {
-    /// How it takes part.
+    /// Its cluster membership settings.
     pub membership: Membership,
-    /// How it reaches the others.
+    /// The transport to other brokers.
     pub transport: Arc<dyn PeerTransport>,
     /// The journal's index and file size if the volume is shared at startup.
     pub(super) index: Option<Arc<dyn IndexStore>>,
@@ -43,7 +43,7 @@ pub struct Sharing {
 }
 
 impl Sharing {
-    /// With the index and journal file size that a lone broker would use.
+    /// Uses the same index and journal file size as a standalone broker.
     pub fn new(membership: Membership, transport: Arc<dyn PeerTransport>) -> Self {
         Self {
             membership,
@@ -63,7 +63,7 @@ impl Sharing {
         getrandom::fill(&mut secret).map_err(io::Error::other)?;
         let mut membership = Membership::new(config.store.label(), Secret::new(secret));
         membership.exclusive = match (&config.store, config.flush) {
-            // One process locks its database.
+            // Only one process can open the database.
             (StoreKind::Kv { .. }, _) => Some("layout=kv".to_owned()),
             (StoreKind::Remote(_), _) => None,
             // Acknowledged records could remain in one host's cache.
@@ -145,7 +145,7 @@ impl PeerPort {
         })
     }
 
-    /// Serves the other brokers, from when there are some until `stop`.
+    /// Serves peer requests, from when the volume becomes shared until `stop`.
     pub(super) fn serve(mut self, running: &Running, stop: CancellationToken) {
         let (broker, node) = (running.broker.clone(), running.node.clone());
         let (clock, mut view) = (broker.env().clock.clone(), node.watch_view());
@@ -181,7 +181,7 @@ impl PeerPort {
         );
     }
 
-    /// HOST:PORT for the other brokers.
+    /// The HOST:PORT advertised to other brokers.
     fn address(&self, listener: &Listener) -> String {
         let (bound, advertised) = (listener.address, self.advertised.as_ref());
         let host = advertised.map(|advertised| advertised.host.clone());
@@ -213,7 +213,7 @@ impl Running {
         else {
             return;
         };
-        // The new owners replay less.
+        // Fresh snapshots shorten the new owners' recovery.
         broker.write_snapshots().await;
         broker.txns().flushed(FLUSH_FOR).await;
         let clock = &broker.env().clock;

@@ -1,8 +1,9 @@
-//! A whole broker in this process: sockets, stack, services, admin port. The library's entry.
+//! The library's entry point: a complete broker with its listeners and admin port.
 //!
-//! Up: sockets are bound (a port in use must not cost a claim), the broker comes up on its volume,
-//! then the sockets are served. Down: readiness fails, no connection is accepted, what is ordered
-//! is answered within a limit, the broker gives up what it owns.
+//! Startup binds the sockets first, so that a port conflict fails before anything is claimed. It
+//! then starts the broker on its volume and serves the sockets. Shutdown fails readiness, hands
+//! work over to other brokers, stops accepting connections, drains in-flight requests within a time
+//! limit, and releases ownership.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -41,39 +42,39 @@ use crate::protocol::request_budget::ByteBudget;
 use crate::security::Security;
 use crate::stack;
 
-/// How long a broker that has stopped waits for who reads its last answers over HTTP.
+/// How long shutdown waits for admin clients to read their last responses.
 const ADMIN_STOP: Duration = Duration::from_secs(1);
 
 /// Why a broker did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// A value is not allowed.
+    /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// A socket could not be bound.
     #[error("cannot listen on {address} ({key}): {source}; change it with --override {key}=...")]
     Bind {
-        /// The key that asks for it.
+        /// The config key that specifies the address.
         key: &'static str,
         /// The address, as it was given.
         address: String,
-        /// What the operating system says.
+        /// The operating system's error.
         source: io::Error,
     },
     /// The data directory cannot be used.
     #[error("data directory: {0}")]
     Volume(#[from] VolumeError),
-    /// The broker did not come up.
+    /// The broker failed to start on its data directory.
     #[error("data directory {dir}: {error}{}", advice(.error))]
     Boot {
         /// The data directory, to which paths in the error are relative.
         dir: String,
-        /// Why.
+        /// The cause.
         error: BootError,
     },
 }
 
-/// What is to be done about an error whose text does not say so.
+/// A remedy to append to errors whose message has none.
 fn advice(error: &BootError) -> &'static str {
     match error {
         BootError::Node(cluster::StartError::Volume(VolumeError::ReadOnly { .. })) => {
@@ -86,14 +87,14 @@ fn advice(error: &BootError) -> &'static str {
     }
 }
 
-/// Where a running broker is reached. As JSON, the line of `--print-addresses`.
+/// A running broker's addresses, which `--print-addresses` prints as JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Addresses {
-    /// HOST:PORT that is bound, of the first listener.
+    /// The bound HOST:PORT of the first listener.
     pub kafka: String,
     /// HOST:PORT of the admin port.
     pub admin: String,
-    /// What clients are told, by the name of the listener.
+    /// Advertised addresses, by listener name.
     pub listeners: BTreeMap<String, String>,
 }
 
@@ -131,7 +132,7 @@ impl std::fmt::Debug for Gateway {
 }
 
 impl Gateway {
-    /// Begins with the defaults.
+    /// Returns a builder with the default configuration.
     pub fn builder() -> Builder {
         Builder::default()
     }
@@ -226,17 +227,17 @@ impl Gateway {
         })
     }
 
-    /// Where it is reached.
+    /// The bound and advertised addresses.
     pub fn addresses(&self) -> &Addresses {
         &self.addresses
     }
 
-    /// The configuration in force.
+    /// The configuration in effect.
     pub fn config(&self) -> &Config {
         &self.config
     }
 
-    /// The services, for tests that look behind the sockets.
+    /// The broker's services, for tests that inspect internal state.
     pub fn broker(&self) -> &Arc<Broker> {
         &self.running.broker
     }
@@ -246,7 +247,7 @@ impl Gateway {
         Some(self.faults.as_deref()?)
     }
 
-    /// What the process counts.
+    /// The process's metrics.
     pub fn metrics(&self) -> &Arc<Metrics> {
         &self.metrics
     }
@@ -256,8 +257,8 @@ impl Gateway {
         &self.env
     }
 
-    /// Completes when another process has taken over what this one owned: it serves nothing any
-    /// more and should end.
+    /// Completes when another process has fenced this one, which then serves nothing and should
+    /// exit.
     pub async fn fenced(&self) {
         let mut status = self.running.node.status();
         // The sender lives as long as the node.
@@ -268,7 +269,7 @@ impl Gateway {
         }
     }
 
-    /// Stops in order; see the module. True if every request was answered in time.
+    /// Shuts down gracefully. Returns whether all in-flight requests completed in time.
     pub async fn shutdown(self) -> bool {
         self.health.drain();
         self.running.hand_over(self.config.drain).await;
@@ -289,7 +290,7 @@ impl Gateway {
     }
 }
 
-/// The broker behind the stack.
+/// Adapts the broker as the stack's innermost service.
 #[derive(Debug, Clone)]
 struct Service(Arc<Broker>);
 
@@ -304,7 +305,7 @@ impl ApiService for Service {
     }
 }
 
-/// What all connections share.
+/// Builds the state that all connections share.
 fn shared(env: &Env, config: &Config, running: &Running, metrics: &Arc<Metrics>) -> Shared {
     Shared {
         clock: Arc::clone(&env.clock),
@@ -324,7 +325,7 @@ fn metrics(sources: &Sources, running: &Running, security: &Security) -> Arc<Met
     Arc::new(metrics.with_security(&security.metrics))
 }
 
-/// What metrics are made of.
+/// Collects the counters that the metrics export.
 fn sources(
     config: &Config,
     running: &Running,
@@ -344,7 +345,7 @@ fn sources(
     }
 }
 
-/// What the admin surface shows and does.
+/// Builds the admin API's dependencies.
 fn admin_parts(
     env: &Env,
     config: &Config,
@@ -371,7 +372,7 @@ fn outside(
     volume: Option<Arc<dyn Volume>>,
 ) -> Result<(Outside, Option<Mount>), VolumeError> {
     if config.store.is_volatile() {
-        // Topics that outlived their records would show logs that lost everything.
+        // Keep metadata in memory too, or after a restart topics would appear to have lost data.
         let outside = Outside {
             volume: Arc::new(MemoryVolume::new()),
             host: Arc::new(ProcHost),
@@ -411,8 +412,8 @@ async fn boot(
         store: config.store.clone(),
         flush: config.flush,
         journal_segment_bytes: config.journal_segment_bytes,
-        // A batch counts in the queue at most about five times what its request has; requests have
-        // at most the budget, a quarter more, and one frame.
+        // A queued batch is charged at most about five times its request's size. Requests total at
+        // most 1.25 times the budget, plus one frame.
         journal_queue_bytes: (config.queued_bytes.saturating_mul(2) + config.frame_max)
             .saturating_mul(5),
         listeners,

@@ -16,7 +16,7 @@ pub(super) fn host_and_port(host: &str, port: impl std::fmt::Display) -> String 
     }
 }
 
-/// Binds every listener; a port 0 that clients would be told becomes the one that was taken.
+/// Binds every listener. An advertised port of 0 is replaced by the bound port.
 pub(super) fn bind(
     listeners: &[ListenerConfig],
 ) -> Result<(Vec<Listener>, Vec<NamedListener>), StartError> {

@@ -1,8 +1,8 @@
-//! A start on a full disk: it waits, says so, and goes on by itself when there is space.
+//! Startup on a full disk: the broker logs an error, waits for free space, and resumes.
 //!
-//! Nothing is read before it is owned, and owning is written: without space for that a broker can
-//! serve nothing (docs/decisions/0006-a-start-on-a-full-disk-waits.md). Meanwhile `/readyz` says
-//! what there is no space for, and clients are turned away, so that they come again.
+//! A broker must claim data before reading it, and a claim is a write, so it can serve nothing
+//! until then. Meanwhile `/readyz` names the file that could not be written, and Kafka clients are
+//! disconnected so that they retry.
 
 use std::net::TcpListener;
 
@@ -18,14 +18,14 @@ use crate::app::boot::{BootError, Running};
 use crate::config::security::SecurityConfig;
 use crate::net::server::Listener;
 
-/// What is there before the broker is.
+/// The resources that exist before the broker has started.
 #[derive(Debug)]
 pub(crate) struct Starting<'a> {
     pub(crate) env: &'a Env,
     pub(crate) space: &'a SpaceWatch,
     pub(crate) sockets: &'a [Listener],
     pub(crate) admin: &'a TcpListener,
-    /// What opens the admin port, if something does.
+    /// The admin API's token, if one is required.
     pub(crate) token: Option<&'a Token>,
     pub(crate) security: &'a SecurityConfig,
     /// The mount of the data directory.
@@ -33,7 +33,7 @@ pub(crate) struct Starting<'a> {
 }
 
 impl Starting<'_> {
-    /// Starts a broker, as often as it takes until there is space for it.
+    /// Calls `start`, and retries whenever it fails for lack of disk space.
     pub(crate) async fn until_started(
         &self,
         start: impl Fn() -> BoxFuture<'static, Result<Running, BootError>>,
@@ -52,7 +52,7 @@ impl Starting<'_> {
     async fn wait_for_space(&self, path: &str) {
         let mut changes = self.space.changes();
         if !self.space.is_full() {
-            // It was not the volume that said so.
+            // The error did not come through the watched volume, so report it to the watch.
             self.space.refused(path);
         }
         let admin = self.admin.local_addr();
@@ -64,7 +64,7 @@ impl Starting<'_> {
         );
         let why = format!("no space left for {path}; startup resumes when space is freed");
         let stop = CancellationToken::new();
-        // Also when the start is given up meanwhile.
+        // Stops the admin server even if startup is canceled.
         let stopped = stop.clone().drop_guard();
         let admin = self.admin.try_clone();
         let token = (self.token.cloned(), self.security);

@@ -17,7 +17,7 @@ use tokio::sync::oneshot;
 
 use super::boot::{BootConfig, BootError, StoreKind};
 
-/// An empty file `__store/remote-LABEL` says that a store on a server has the records.
+/// An empty file `__store/remote-LABEL` records that the volume is used with a remote store.
 const MARK: &str = "remote-";
 
 /// The configured store, attached to its cluster.
@@ -83,7 +83,7 @@ async fn check_topics(node: &ClusterNode, logs: Vec<(LogId, String)>) -> Result<
     })
 }
 
-/// Explains why a lone broker is fenced by a store on a server.
+/// Adds recovery advice to the error of a standalone broker that a remote store fenced.
 pub(super) fn explain(error: BootError) -> BootError {
     match error {
         BootError::Shard {

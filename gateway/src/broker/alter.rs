@@ -1,4 +1,4 @@
-//! Changes of what is served: configs of topics, how many partitions they have, features.
+//! Changes topic configs, dynamic broker configs, partition counts and feature levels.
 
 use std::sync::Arc;
 
@@ -13,20 +13,20 @@ use crate::config::{groups, mirror};
 use crate::partition::validate::TopicRules;
 use crate::protocol::features::{Features, group_version, transaction_version};
 
-/// What topics have that set nothing of their own.
+/// The defaults for configs that a topic does not override.
 #[derive(Debug, Default)]
 pub(super) struct TopicDefaults {
     pub(super) rules: TopicRules,
-    /// Why some of what was set of brokers is not in force.
+    /// Errors of the dynamic broker configs that are invalid and not in effect.
     pub(super) refused: Vec<String>,
-    /// What was set of brokers while they ran.
+    /// The dynamic configs of all brokers.
     pub(super) configs: Arc<BrokerConfigs>,
     /// Those of them that apply to this broker.
     pub(super) own: Configs,
 }
 
 impl TopicDefaults {
-    /// What comes of `configs` at the broker of number `id`.
+    /// Resolves the defaults for broker `id` from its static and dynamic configs.
     pub(super) fn new(config: &BrokerConfig, id: i32, configs: Arc<BrokerConfigs>) -> Self {
         let Applied { rules, refused } = applied(config, id, &configs);
         Self {
@@ -52,7 +52,7 @@ impl TopicDefaults {
     }
 }
 
-/// What comes of configs of a broker that are stored and do not apply.
+/// The message for an invalid stored broker config.
 pub(super) const BROKER_KEPT: &str = "a stored broker config is invalid; retention and compaction \
                                       are paused for all topics until the config is corrected";
 
@@ -60,7 +60,7 @@ fn applied(config: &BrokerConfig, id: i32, configs: &BrokerConfigs) -> Applied {
     topic_config::applied_to_broker(&config.topic_defaults, &own(id, configs))
 }
 
-/// The configs of one broker, over those of all brokers.
+/// The cluster-wide dynamic configs, overridden by those of broker `id`.
 fn own(id: i32, configs: &BrokerConfigs) -> Configs {
     let mut both = configs.get("").cloned().unwrap_or_default();
     both.extend(configs.get(&id.to_string()).cloned().unwrap_or_default());
@@ -68,7 +68,7 @@ fn own(id: i32, configs: &BrokerConfigs) -> Configs {
 }
 
 impl Broker {
-    /// Whether a topic could have these configs.
+    /// Validates topic configs.
     ///
     /// # Errors
     /// [`TopicError::InvalidConfig`] for the first that is unknown or invalid.
@@ -76,8 +76,8 @@ impl Broker {
         topic_config::rules(&self.topic_defaults().rules, configs).map(|_| ())
     }
 
-    /// Changes the configs of a topic to what `change` makes of them; with `validate_only` only
-    /// checks. They are durable and in force when it returns.
+    /// Applies `change` to a topic's configs. Unless `validate_only` is set, the result is durable
+    /// and in effect on return.
     pub(crate) async fn alter_topic_configs(
         &self,
         id: Uuid,
@@ -101,8 +101,8 @@ impl Broker {
         Ok(())
     }
 
-    /// Changes the configs of one broker, or with `None` of all; with `validate_only` only checks.
-    /// It is durable and in force when it returns.
+    /// Applies `change` to one broker's dynamic configs, or with `None` to the cluster-wide ones.
+    /// Unless `validate_only` is set, the result is durable and in effect on return.
     pub(crate) async fn alter_broker_configs(
         &self,
         broker: Option<i32>,
@@ -120,7 +120,7 @@ impl Broker {
             return Err(TopicError::NotDynamic(why));
         }
         topic_config::hide_unknown(&mut configs);
-        // By themselves: what is over them may hide what is wrong with them.
+        // Also validate them in isolation: a per-broker override can mask an invalid default.
         let alone = |configs| topic_config::applied_to_broker(&self.config.topic_defaults, configs);
         let mut after = BrokerConfigs::clone(&before);
         after.insert(name.clone(), configs.clone());
@@ -137,8 +137,8 @@ impl Broker {
         Ok(())
     }
 
-    /// Gives a topic more partitions, `total` in all; with `validate_only` only checks. They are
-    /// durable and served when it returns.
+    /// Increases a topic's partition count to `total`. Unless `validate_only` is set, the new
+    /// partitions are durable and hosted on return.
     pub(crate) async fn add_partitions(
         &self,
         id: Uuid,
@@ -174,8 +174,8 @@ impl Broker {
         ) > 0
     }
 
-    /// Finalizes levels of features, which were checked. They are durable and in force when it
-    /// returns.
+    /// Finalizes feature levels that the caller validated. They are durable and in effect on
+    /// return.
     pub(crate) async fn finalize_features(&self, levels: Levels) -> Result<(), TopicError> {
         self.catalogue.finalize(levels).await?;
         self.follow_features();
@@ -203,7 +203,7 @@ impl Broker {
         }
     }
 
-    /// What topics have that set nothing of their own.
+    /// The defaults for configs that a topic does not override.
     pub(super) fn topic_defaults(&self) -> Arc<TopicDefaults> {
         self.topic_defaults.read().clone()
     }
@@ -213,13 +213,13 @@ impl Broker {
         self.topic_defaults().own.clone()
     }
 
-    /// What was set of brokers while they ran, as it is in force.
+    /// The dynamic configs of all brokers, as last applied here.
     pub(crate) fn broker_configs(&self) -> Arc<BrokerConfigs> {
         self.topic_defaults().configs.clone()
     }
 
-    /// Makes what was set of brokers that is on the volume that which is in force here. The caller
-    /// holds [`Hosted::changing`](super::hosted::Hosted).
+    /// Applies the catalogue's dynamic broker configs. The caller holds
+    /// [`Hosted::changing`](super::hosted::Hosted).
     pub(super) async fn follow_broker_configs(&self) {
         let configs = self.catalogue.broker_configs();
         if configs == self.broker_configs() {
@@ -235,7 +235,7 @@ impl Broker {
         }
     }
 
-    /// Makes the levels that the cluster has finalized those that are in force here.
+    /// Applies the finalized transaction version to the coordinator.
     pub(super) fn follow_features(&self) {
         let version = transaction_version(&self.catalogue.features());
         self.txns().set_version(i8::try_from(version).unwrap_or(0));

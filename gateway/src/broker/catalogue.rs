@@ -1,4 +1,4 @@
-//! The port by which the broker sees topics and features on the volume.
+//! The broker's interface to cluster metadata: topics, dynamic configs and features.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -21,13 +21,13 @@ pub struct CatalogueTopic {
     pub id: Uuid,
     /// Name.
     pub name: String,
-    /// Of each partition: its shard and leader epoch.
+    /// Each partition's shard and leader epoch.
     pub partitions: Vec<(ShardId, LeaderEpoch)>,
     /// Topic configs, by Kafka's names.
     pub configs: BTreeMap<String, String>,
 }
 
-/// Topics on the volume. Implemented over the controller's files; by a map in tests.
+/// Cluster metadata, backed by the controller's files, or by a map in tests.
 pub trait Catalogue: Send + Sync + Debug + 'static {
     /// Every topic that exists, in order of names.
     fn topics(&self) -> Vec<CatalogueTopic>;
@@ -38,7 +38,7 @@ pub trait Catalogue: Send + Sync + Debug + 'static {
         partitions: u32,
         configs: BTreeMap<String, String>,
     ) -> BoxFuture<'a, Result<CatalogueTopic, TopicError>>;
-    /// Checks what `create` would check of a name.
+    /// Validates a `create` call without applying it.
     fn check(&self, name: &str, partitions: u32) -> Result<(), TopicError>;
     /// Replaces all configs of a topic, durably.
     fn alter_configs(
@@ -46,24 +46,24 @@ pub trait Catalogue: Send + Sync + Debug + 'static {
         id: Uuid,
         configs: BTreeMap<String, String>,
     ) -> BoxFuture<'_, Result<CatalogueTopic, TopicError>>;
-    /// Gives a topic more partitions, `total` in all, durably.
+    /// Increases a topic's partition count to `total`, durably.
     fn add_partitions(
         &self,
         id: Uuid,
         total: u32,
     ) -> BoxFuture<'_, Result<CatalogueTopic, TopicError>>;
-    /// Checks what `add_partitions` would check.
+    /// Validates an `add_partitions` call without applying it.
     fn check_more_partitions(&self, id: Uuid, total: u32) -> Result<(), TopicError>;
     /// Deletes a topic, durably.
     fn delete(&self, id: Uuid) -> BoxFuture<'_, Result<(), TopicError>>;
     /// The features that the cluster has finalized.
     fn features(&self) -> Arc<FinalizedFeatures>;
-    /// Finalizes levels of features, durably.
+    /// Finalizes feature levels, durably.
     fn finalize(&self, levels: Levels) -> BoxFuture<'_, Result<(), TopicError>>;
-    /// What was set of brokers while they ran.
+    /// The dynamic broker configs.
     fn broker_configs(&self) -> Arc<BrokerConfigs>;
-    /// Replaces what was set of a broker, by its number, or under the empty name of every broker,
-    /// durably.
+    /// Replaces a broker's dynamic configs, durably. `broker` is its ID, or empty for the
+    /// cluster-wide defaults.
     fn alter_broker_configs(
         &self,
         broker: String,
@@ -73,7 +73,7 @@ pub trait Catalogue: Send + Sync + Debug + 'static {
     fn valid_name(&self, name: &str) -> bool;
     /// Whether there is a tombstone of this id: the only proof that a topic is gone.
     fn is_deleted(&self, id: Uuid) -> bool;
-    /// Whether a topic of this name exists but its files are damaged.
+    /// Whether a topic of this name exists but its files are corrupt.
     fn is_damaged(&self, name: &str) -> bool;
     /// The shards of the store that this broker owns, in order, with the epochs to open them with.
     fn shards(&self) -> Vec<(ShardId, OwnerEpoch)>;
@@ -81,7 +81,7 @@ pub trait Catalogue: Send + Sync + Debug + 'static {
     fn assignment_version(&self) -> (u64, u64) {
         (0, 0)
     }
-    /// The node behind this catalogue, if it is on a volume.
+    /// The underlying cluster node, if the catalogue is on a volume.
     fn node(&self) -> Option<&ClusterNode> {
         None
     }

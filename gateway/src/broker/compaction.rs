@@ -1,4 +1,4 @@
-//! Looks at the partitions of compacted topics now and then, and compacts those that need it.
+//! The log cleaner: a periodic task that compacts the partitions of compacted topics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,13 +10,12 @@ use super::Broker;
 pub use crate::config::CleanerConfig;
 use crate::partition::{Compacted, CompactionPass, Partition, TrimError, compact_together};
 
-/// Looks between two files that are closed for the sake of compaction: every file costs a handle
-/// and a place in memory.
+/// Minimum passes between rolling files for compaction. Each file costs a handle and memory.
 const SEAL_EVERY: u32 = 4;
 
 impl Broker {
-    /// Looks every `log.cleaner.backoff.ms`. One partition after the other, on a thread of its own:
-    /// records are unpacked. Those of one shard are rewritten together.
+    /// Runs a pass every `log.cleaner.backoff.ms`, on its own thread because it decompresses
+    /// records. Partitions are scanned one at a time; those of one shard are rewritten together.
     pub(super) fn start_compaction(self: &Arc<Self>) {
         let config = self.config.cleaner;
         if !config.enable {
@@ -55,7 +54,7 @@ impl Broker {
         drop(self.env.runtime.spawn_io("compaction", task));
     }
 
-    /// One look at all compacted partitions; whether it had a file closed.
+    /// Runs one pass over all compacted partitions. Returns whether it rolled a file.
     async fn compact(self: &Arc<Self>, may_seal: bool) -> bool {
         let began = self.env.clock.monotonic();
         let (mut sealed, mut uncleanable) = (false, 0);
@@ -74,7 +73,7 @@ impl Broker {
         sealed
     }
 
-    /// Says that the store does not compact, if it does not and somebody wants it to.
+    /// Warns if a topic is compacted but the store cannot compact. Returns whether it warned.
     fn tells_that_nothing_is_compacted(&self) -> bool {
         let topics = self.topics();
         let compacted = topics.iter().filter(|topic| topic.rules.compact);
@@ -82,7 +81,7 @@ impl Broker {
         let kept = partitions.find(|partition| {
             let log = partition.id();
             let unsettled = || self.store.settled(log).is_none();
-            // Asked again: its shard may have been opened between the two questions.
+            // Check again: the shard may have opened between the first two calls.
             unsettled() && self.store.bounds(log).is_some() && unsettled()
         });
         if let Some(partition) = kept {
@@ -112,7 +111,7 @@ impl Broker {
         shards
     }
 
-    /// How a partition is to be compacted as its topic is now; `None`: not at all.
+    /// A partition's compaction settings, from its topic's current configs; `None` to skip it.
     fn pass_of(&self, log: LogId, may_seal: bool) -> Option<CompactionPass> {
         let topic = self.topic_by_id(log.topic)?;
         let compacted = topic.rules.compact && topic.reclaims();
@@ -133,7 +132,8 @@ impl Broker {
                 let upto = done.rewritten.upto;
                 tracing::debug!(topic = %partition.topic(), %log, upto, "compacted partition");
             }
-            // Its storage or its leadership is gone, which is said elsewhere, or it was trimmed.
+            // Storage errors and lost leadership are logged elsewhere. An out-of-range offset means
+            // that the log start offset advanced.
             Ok(None)
             | Err(TrimError::NotLeader | TrimError::Storage(_) | TrimError::OffsetOutOfRange) => {}
             Err(error) => {

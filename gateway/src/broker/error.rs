@@ -1,10 +1,10 @@
-//! Why a topic was not created, changed or deleted.
+//! The error of a topic lookup.
 
-/// Why there is no topic of a name to be served.
+/// Why a lookup by name found no topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NoTopic {
-    /// There is none.
+    /// The topic does not exist.
     Unknown,
-    /// There is one, whose files are damaged: it may be there again when they were restored.
+    /// The topic exists but its files are corrupt. Restoring them may bring it back.
     Damaged,
 }

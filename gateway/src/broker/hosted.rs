@@ -1,4 +1,4 @@
-//! Topics that this broker serves, and their life: hosted at start, created, deleted.
+//! The topics that this broker serves: loading at startup, lookup, creation and deletion.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::config::topic_config::{self, Applied};
 use crate::partition::validate::TopicRules;
 use crate::partition::{AppendError, Lane, Partition};
 
-/// What comes of stored configs that do not apply.
+/// The message for an invalid stored topic config.
 pub(super) const KEPT: &str = "a stored topic config is invalid; retention and compaction are \
                                paused for this topic until the config is corrected";
 
@@ -41,30 +41,29 @@ pub struct HostedTopic {
     pub id: Uuid,
     /// Configs that were set, by Kafka's names.
     pub configs: BTreeMap<String, String>,
-    /// What its batches must be like.
+    /// The validation, retention and compaction rules in effect.
     pub rules: TopicRules,
     /// The codec of its stored batches; `None` keeps the producer's.
     pub(crate) compression: Option<Compression>,
     /// Whether it takes imports instead of writes. Its log start then follows the source's.
     pub(crate) is_mirror: bool,
-    /// Why some of the configs are not in force.
+    /// Errors of the stored configs that are invalid and not in effect.
     pub(super) refused: Vec<String>,
-    /// Whether all that was set of the broker is in force.
+    /// Whether all dynamic broker configs are valid.
     defaults_apply: bool,
-    /// Its partitions, also those that their storage does not serve.
+    /// All partitions, including those that are offline or led by another broker.
     pub partitions: Vec<Arc<Partition>>,
     /// The shard of each partition.
     pub(super) shards: Vec<ShardId>,
 }
 
 impl HostedTopic {
-    /// A partition by its number, whether it serves or not; `None` when the topic has none of
-    /// that number.
+    /// A partition by index, even if it is offline or led by another broker.
     pub fn any_partition(&self, index: i32) -> Option<&Arc<Partition>> {
         self.partitions.get(usize::try_from(index).ok()?)
     }
 
-    /// A partition by its number, or why it does not serve.
+    /// A partition by index, or the reason it is unavailable; `None` if it does not exist.
     pub fn partition(&self, index: i32) -> Option<Result<Arc<Partition>, AppendError>> {
         let partition = self.any_partition(index)?;
         Some(
@@ -75,7 +74,8 @@ impl HostedTopic {
         )
     }
 
-    /// Whether records of it may go by its rules. What was stored may have meant to keep them.
+    /// Whether retention and compaction may delete records. An invalid config pauses both, because
+    /// it may have been meant to keep the records.
     pub(super) fn reclaims(&self) -> bool {
         self.refused.is_empty() && self.defaults_apply && !self.is_mirror
     }
@@ -92,7 +92,7 @@ impl HostedTopic {
         }
     }
 
-    /// Whether it is served as the catalogue has it.
+    /// Whether the configs and partition count match the catalogue's.
     fn is(&self, topic: &CatalogueTopic) -> bool {
         self.configs == topic.configs && self.partitions.len() == topic.partitions.len()
     }
@@ -104,18 +104,18 @@ struct Topics {
     by_id: BTreeMap<Uuid, Arc<HostedTopic>>,
 }
 
-/// Everything hosted. Names are copies, never slices of a frame.
+/// The hosted topics and shards. Names are copied, so they never pin a request's buffer.
 #[derive(Debug, Default)]
 pub(super) struct Hosted {
     topics: RwLock<Topics>,
     /// The shards that this broker has opened, or has tried to, with their epochs.
     pub(super) held: RwLock<BTreeMap<ShardId, OwnerEpoch>>,
-    /// The version of the assignment that was last followed to the end.
+    /// The version of the last fully applied assignment.
     pub(super) followed: parking_lot::Mutex<(u64, u64)>,
     pub(super) lanes: parking_lot::Mutex<BTreeMap<ShardId, Lane>>,
     /// Topic configs that were logged as having no effect.
     pub(super) warned: parking_lot::Mutex<BTreeSet<&'static str>>,
-    /// Creation, change and deletion, one at a time.
+    /// Serializes changes to topics, configs and shard ownership.
     pub(super) changing: tokio::sync::Mutex<()>,
 }
 
@@ -161,7 +161,7 @@ impl Broker {
         self.hosted.topics.read().by_name.get(name).cloned()
     }
 
-    /// A topic by name, or why there is none.
+    /// A topic by name. The error distinguishes an unknown topic from a corrupt one.
     pub fn find_topic(&self, name: &StrBytes) -> Result<Arc<HostedTopic>, NoTopic> {
         self.topic_by_name(name).ok_or_else(|| {
             if self.catalogue.is_damaged(name) {
@@ -196,12 +196,12 @@ impl Broker {
     /// Checks that a topic of this name could be created.
     ///
     /// # Errors
-    /// What is wrong with the name, or that there is such a topic.
+    /// If the name is invalid or the topic exists.
     pub(crate) fn check_topic_name(&self, name: &str) -> Result<(), TopicError> {
         self.catalogue.check(name, 1)
     }
 
-    /// Creates and opens a topic; with `validate_only` only checks. The id of the new topic.
+    /// Creates and opens a topic, and returns its ID. With `validate_only`, returns `None`.
     pub async fn create_topic(
         self: &Arc<Self>,
         new: NewTopic,
@@ -222,7 +222,7 @@ impl Broker {
         Ok(Some(id))
     }
 
-    /// Creates a topic that a client asked about. Another one who did so first is no error.
+    /// Auto-creates a topic. Succeeds if a concurrent request created it first.
     pub(crate) async fn auto_create(self: &Arc<Self>, name: &StrBytes) -> Result<(), TopicError> {
         let new = NewTopic {
             name: name.to_string(),
@@ -236,7 +236,7 @@ impl Broker {
         }
     }
 
-    /// Before something is written that may be the way out of a full disk.
+    /// Frees reserved space on a full disk, before a write that may lead to reclaiming more.
     pub(super) async fn make_way(&self) {
         if let Some(space) = &self.space {
             space.make_way().await;
@@ -268,8 +268,8 @@ impl Broker {
         }
     }
 
-    /// Follows the catalogue until the broker stops. The request that changed a topic may be gone
-    /// with its connection before that topic is served, or was answered that nobody knows.
+    /// Applies catalogue changes until shutdown. Requests alone are not enough: one may be canceled
+    /// before its change is applied here, or fail with an unknown outcome.
     pub(super) fn start_following(self: &Arc<Self>) {
         let broker = Arc::downgrade(self);
         let mut changes = self.catalogue.changes();
@@ -330,7 +330,7 @@ impl Broker {
         }
     }
 
-    /// Logs whose topic was deleted before their records were.
+    /// Deletes logs that remain from deleted topics.
     pub(super) async fn delete_leftovers(&self, topics: &[CatalogueTopic]) {
         let Ok(logs) = self.store.list().await else {
             return;
@@ -353,7 +353,7 @@ impl Broker {
         self.serve(topic, partitions);
     }
 
-    /// Serves a topic as the catalogue has it now, with what is open of it.
+    /// Publishes a topic with its current configs and the given partitions.
     fn serve(&self, topic: CatalogueTopic, partitions: Vec<(Arc<Partition>, ShardId)>) {
         let defaults = self.topic_defaults();
         let Applied { rules, refused } = topic_config::applied(&defaults.rules, &topic.configs);
@@ -378,7 +378,7 @@ impl Broker {
         });
     }
 
-    /// Makes a topic that is served what the catalogue says: configs, and more partitions.
+    /// Applies the catalogue's configs and new partitions to a hosted topic.
     pub(super) async fn refresh(&self, topic: CatalogueTopic) {
         let served = self.topic_by_id(topic.id);
         let mut partitions: Vec<_> = served.map_or_else(Vec::new, |served| {

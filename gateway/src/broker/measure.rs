@@ -1,4 +1,4 @@
-//! How much there is: of the volume, and of its partitions' records.
+//! Disk usage of the volume and of partitions.
 
 use std::sync::Arc;
 
@@ -10,20 +10,20 @@ use super::Broker;
 use crate::partition::Partition;
 
 impl Broker {
-    /// The room of the volume; `None` when it can't be measured.
+    /// The volume's disk space; `None` if it cannot be measured.
     pub(crate) async fn space(&self) -> Option<Space> {
         let (answer, measured) = oneshot::channel();
         let volume = Arc::clone(&self.volume);
         let look = Box::pin(async move {
-            // The asker may have gone.
+            // The caller may have been canceled.
             answer.send(volume.space().await.ok()).unwrap_or_default();
         });
         drop(self.env.runtime.spawn_io("measure", look));
         measured.await.ok().flatten()
     }
 
-    /// What is known without I/O of the bytes that a partition takes; `None` when it is not open
-    /// here. [`Partition::cut_bytes`] has the rest.
+    /// A partition's size as known without I/O; `None` if it is not open here. It omits the bytes
+    /// that [`Partition::cut_bytes`] measures.
     pub(crate) fn size_of(&self, partition: &Partition) -> Option<Size> {
         self.store.size(partition.id())
     }

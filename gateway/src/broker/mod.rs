@@ -65,7 +65,7 @@ use crate::protocol::api::RequestContext;
 pub use crate::protocol::topic_error::TopicError;
 use crate::security::{Access, Security};
 
-/// What clients are told of a listener.
+/// A listener's advertised address.
 #[derive(Debug, Clone)]
 pub struct Advertised {
     /// Host name or address.
@@ -74,14 +74,14 @@ pub struct Advertised {
     pub port: u16,
 }
 
-/// What a broker is made of. Every part is needed.
+/// The dependencies of a broker.
 #[derive(Debug)]
 pub struct BrokerParts {
     /// Clock, tasks, randomness.
     pub env: Env,
-    /// This broker's number.
+    /// The broker ID.
     pub id: BrokerId,
-    /// The cluster's id.
+    /// The cluster ID.
     pub cluster_id: String,
     /// Settings.
     pub config: BrokerConfig,
@@ -89,32 +89,32 @@ pub struct BrokerParts {
     pub listeners: Vec<Advertised>,
     /// Topics on the volume.
     pub catalogue: Arc<dyn Catalogue>,
-    /// The records; its shards are open.
+    /// The log store, with its shards already open.
     pub store: Arc<dyn LogStore>,
-    /// Producer ids.
+    /// The producer ID allocator.
     pub producer_ids: Arc<ProducerIds>,
     /// Groups that this broker coordinates.
     pub groups: Groups,
-    /// Their offsets.
+    /// Committed and staged offsets of those groups.
     pub offsets: Offsets,
-    /// Transactional ids that this broker coordinates.
+    /// This broker's transaction coordinator.
     pub txns: Txns,
-    /// Coordinators of the others.
+    /// Transaction coordinators on other brokers.
     pub peers: Arc<dyn Peers>,
-    /// Fences of every broker.
+    /// Producer epochs fenced by any broker.
     pub fences: Fences,
     /// Snapshot files.
     pub snapshots: Arc<dyn SnapshotFiles>,
-    /// What all of it is on. Its futures are awaited in io tasks only.
+    /// The shared volume. Its calls block, so await them only in I/O tasks.
     pub volume: Arc<dyn Volume>,
-    /// Makes way for deletions on a full volume.
+    /// Frees reserved disk space so that deletions can proceed on a full volume.
     pub space: Option<SpaceWatch>,
 }
 
 /// Responds to the admin API's queries from other brokers.
 type AdminQueries = dyn Fn(String) -> BoxFuture<'static, String> + Send + Sync;
 
-/// What [`Broker::wide_polls`] has.
+/// The budget of [`Broker::wide_polls`].
 const WIDE_POLLS_KIB: usize = 64 << 10;
 
 /// A running broker.
@@ -138,7 +138,7 @@ pub struct Broker {
     space: Option<SpaceWatch>,
     sessions: Mutex<FetchSessions>,
     answers: AnswerBudget,
-    /// KiB for long polls of many partitions.
+    /// Memory budget, in KiB, for waiting fetches that name many partitions.
     wide_polls: Arc<Semaphore>,
     hosted: Hosted,
     topic_defaults: RwLock<Arc<TopicDefaults>>,
@@ -146,9 +146,9 @@ pub struct Broker {
     classified: Arc<ProduceClassified>,
     refusals: Arc<StoreRefusals>,
     compactions: Arc<Compactions>,
-    /// Told when something closed that may be opened again.
+    /// Wakes the repair task when a shard or partition goes offline.
     repair: Arc<Notify>,
-    /// Bounds what is unpacked at a time.
+    /// Limits concurrent decompression.
     unpacking: Arc<Semaphore>,
     /// `None` if this broker cannot share its volume.
     link: Option<Link>,
@@ -158,15 +158,15 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// Opens every partition of the catalogue and starts the background work. Damaged partitions
-    /// are reported and answered with an error; the others serve.
+    /// Opens every partition in the catalogue and starts the background tasks. A corrupt partition
+    /// is logged and returns errors; the others are served.
     pub async fn start(parts: BrokerParts) -> Arc<Self> {
         let open = parts.catalogue.shards().into_iter().collect();
         Self::start_linked(parts, open, None).await
     }
 
-    /// The same for a member of a cluster, whose assignment may have changed since the shards in
-    /// `open` were opened.
+    /// Like [`Broker::start`], for a cluster member, whose assignment may have changed since the
+    /// shards in `open` were opened.
     pub(crate) async fn start_linked(
         parts: BrokerParts,
         open: BTreeMap<ShardId, OwnerEpoch>,
@@ -229,18 +229,18 @@ impl Broker {
         broker
     }
 
-    /// Answers long polls with what there is, sends members of groups away, and refuses to open
-    /// anything new.
+    /// Begins shutdown: completes waiting fetches with the data available, rejects pending group
+    /// requests, and stops taking over shards.
     pub fn begin_stop(&self) {
         self.stopping.cancel();
         self.groups.stop();
     }
 
-    /// Writes snapshots of what changed, and closes the store. Requests must be drained.
+    /// Snapshots the changed partitions and closes the store. Drain requests first.
     pub async fn relinquish(&self) {
         self.begin_stop();
         if self.cluster_link().is_some() {
-            // A takeover that is under way must not open a shard after the store is closed.
+            // Wait for any takeover in progress: it must not open a shard after the store closes.
             drop(self.hosted.changing.lock().await);
         }
         self.write_snapshots().await;
@@ -264,7 +264,7 @@ impl Broker {
         }
     }
 
-    /// Its place in the cluster, if its topics are on a volume.
+    /// The cluster node; `None` if the catalogue is not on a volume.
     pub(crate) fn node(&self) -> Option<&ClusterNode> {
         self.catalogue.node()
     }
@@ -278,7 +278,7 @@ impl Broker {
         &self.wakes
     }
 
-    /// Sets what answers the admin API's queries from other brokers, for as long as it lives.
+    /// Registers, by weak reference, the handler for admin API queries from other brokers.
     pub(crate) fn set_admin(&self, admin: Weak<AdminQueries>) {
         self.admin.get_or_init(|| admin);
     }
@@ -296,13 +296,13 @@ impl Broker {
             .is_some_and(|it| it.config.authorizer.is_some())
     }
 
-    /// What the client of a request may do.
+    /// The permissions of the request's client.
     pub(crate) fn access(&self, context: &RequestContext) -> Access {
         let access = self.security().map(|it| it.access(&context.connection));
         access.unwrap_or_default()
     }
 
-    /// Empty if this broker has no admin API.
+    /// Handles another broker's admin query. The response is empty if there is no admin API here.
     pub(crate) async fn serve_admin(&self, query: String) -> String {
         match self.admin.get().and_then(Weak::upgrade) {
             Some(admin) => admin(query).await,
@@ -324,12 +324,12 @@ impl Broker {
         self.stopping.clone().cancelled_owned()
     }
 
-    /// This broker's number.
+    /// The broker ID.
     pub fn id(&self) -> BrokerId {
         self.id
     }
 
-    /// The cluster's id.
+    /// The cluster ID.
     pub fn cluster_id(&self) -> StrBytes {
         self.cluster_id.clone()
     }
@@ -344,7 +344,7 @@ impl Broker {
         &self.env
     }
 
-    /// The records.
+    /// The log store.
     pub fn store(&self) -> &Arc<dyn LogStore> {
         &self.store
     }
@@ -354,62 +354,62 @@ impl Broker {
         &self.sessions
     }
 
-    /// The bytes that large answers may hold.
+    /// The memory budget for large responses.
     pub fn answers(&self) -> &AnswerBudget {
         &self.answers
     }
 
-    /// KiB that long polls of many partitions may take while they wait.
+    /// The memory budget, in KiB, for waiting fetches that name many partitions.
     pub(crate) fn wide_polls(&self) -> &Arc<Semaphore> {
         &self.wide_polls
     }
 
-    /// Batches of Produce by their class.
+    /// Counters of produced batches, by classification.
     pub fn produce_classified(&self) -> &Arc<ProduceClassified> {
         &self.classified
     }
 
-    /// What the store refused, by cause.
+    /// Counters of store rejections, by cause.
     pub fn store_refusals(&self) -> &Arc<StoreRefusals> {
         &self.refusals
     }
 
-    /// What compaction did.
+    /// Compaction metrics.
     pub fn compactions(&self) -> &Arc<Compactions> {
         &self.compactions
     }
 
-    /// Producer ids.
+    /// The producer ID allocator.
     pub(crate) fn producer_ids(&self) -> &ProducerIds {
         &self.producer_ids
     }
 
-    /// Groups.
+    /// The groups that this broker coordinates.
     pub fn groups(&self) -> &Groups {
         &self.groups
     }
 
-    /// Offsets of groups.
+    /// Committed and staged offsets of those groups.
     pub fn offsets(&self) -> &Offsets {
         &self.offsets
     }
 
-    /// Transactional ids that this broker coordinates.
+    /// This broker's transaction coordinator.
     pub fn txns(&self) -> &Txns {
         self.coordinators.here()
     }
 
-    /// Who is asked about a transaction, whoever coordinates it.
+    /// Routes requests to a transaction's coordinator, local or remote.
     pub fn coordinators(&self) -> &Coordinators {
         &self.coordinators
     }
 
-    /// Fences of every broker.
+    /// Producer epochs fenced by any broker.
     pub fn fences(&self) -> &Fences {
         &self.fences
     }
 
-    /// The advertised address of a listener: the one that the client used.
+    /// The advertised address of the listener with this index, or else of the first listener.
     pub(crate) fn address(&self, listener: usize) -> (StrBytes, i32) {
         self.listeners
             .get(listener)

@@ -1,4 +1,4 @@
-//! The broker's ports over the coordinator's node: topics, and the snapshot files of partitions.
+//! Implements [`Catalogue`] and [`SnapshotFiles`] on top of [`ClusterNode`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -65,7 +65,7 @@ impl NodeCatalogue {
     }
 }
 
-/// Why what `cluster.json` says was not changed.
+/// Converts the error of a failed `cluster.json` update.
 fn of_cluster(error: &NodeError) -> TopicError {
     match error {
         NodeError::Fenced | NodeError::NotLeader => TopicError::NotController,
@@ -211,7 +211,7 @@ impl NodeSnapshots {
             topic_id: snapshot.log.topic,
         };
         let log = snapshot.log;
-        // The index first: a producer state never covers more than its index does.
+        // Write the transaction index first, so that the producer snapshot is never ahead of it.
         let index = TxnIndexSnapshot::of(&snapshot.image, writer);
         self.0
             .write_partition(log, PartitionFile::TxnIndex(index))
@@ -238,7 +238,7 @@ impl SnapshotFiles for NodeSnapshots {
         Box::pin(async move {
             let content = match self.0.read_partition(log).await {
                 Ok(content) => content,
-                // It has moved on, or this broker is stopping.
+                // The partition has moved, or this broker is shutting down.
                 Err(NodeError::NotLeader | NodeError::Stopped) => return None,
                 Err(error) => {
                     tracing::warn!(

@@ -1,4 +1,4 @@
-//! Opening partitions, many at a time.
+//! Opens and recovers partitions concurrently.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,11 +11,11 @@ use store_adapter::store::StoreError;
 use super::{Broker, CatalogueTopic};
 use crate::partition::{AppendError, Lane, Partition, Reopening};
 
-/// Partitions that are opened at a time.
+/// Maximum partitions opened concurrently.
 const OPENING_MAX: usize = 1024;
 
 impl Broker {
-    /// The partitions of a topic from number `from` on, with their shards.
+    /// Creates a topic's partitions from index `from` on, unopened, each with its shard.
     pub(super) fn unopened(
         &self,
         topic: &CatalogueTopic,
@@ -37,15 +37,15 @@ impl Broker {
             .collect()
     }
 
-    /// Opens those of `partitions` that are in shards of this broker. Many at a time, so that their
-    /// fences share commits; in order, so that every start is the same.
+    /// Opens the partitions whose shards this broker holds. They open concurrently so that their
+    /// fences share group commits, and in order so that startup is deterministic.
     pub(super) async fn open(&self, partitions: &[(Arc<Partition>, ShardId)]) {
         let shards = self.hosted.shards();
         let (own, others): (Vec<_>, Vec<_>) = partitions
             .iter()
             .partition(|(_, shard)| shards.contains_key(shard));
         for (partition, _) in others {
-            // Who leads a partition owns its shard.
+            // Only a shard's owner leads its partitions.
             partition.close(AppendError::NotLeader);
         }
         let mut begun = Vec::with_capacity(own.len());
@@ -80,7 +80,7 @@ impl Broker {
     }
 
     fn not_opened(&self, partition: &Partition, shard: ShardId, error: &StoreError) {
-        // Why a shard is closed is said once for all that is in it.
+        // An offline shard is logged once, not for each of its partitions.
         if *error != StoreError::Fenced && self.store.check_shard(shard).is_ok() {
             let (topic, partition) = (&**partition.topic(), partition.id().partition);
             tracing::error!(topic, partition, %error, "failed to open partition");
@@ -88,8 +88,8 @@ impl Broker {
         self.repair.notify_one();
     }
 
-    /// Replays what lies behind the snapshots in one pass, where that is less than a pass for each
-    /// partition. What is left is replayed when their opening is finished.
+    /// Replays the batches after the snapshots in one scan, if that is cheaper than one scan per
+    /// partition. `finish_opening` replays any remainder.
     async fn replay_together(
         &self,
         partitions: &[&(Arc<Partition>, ShardId)],
@@ -112,14 +112,14 @@ impl Broker {
                 let opening = openings.get_mut(&log);
                 let outcome = opening.map(|opening| opening.replay(log, &batch));
                 if outcome.is_some_and(|outcome| outcome.is_err()) {
-                    // It goes on by itself from there, and says why it can't.
+                    // `finish_opening` resumes from here and reports the error.
                     openings.remove(&log);
                 }
             }
         }
     }
 
-    /// Opens a partition, with its log if there is none yet.
+    /// Opens a partition, creating its log if needed.
     pub(super) async fn open_partition(
         &self,
         partition: &Partition,

@@ -1,4 +1,4 @@
-//! Keeps what this broker holds equal to what the assignment gives it, and checks claims for reads.
+//! Acquires and releases shards and slots to match the assignment, and checks ownership for reads.
 //!
 //! Every move is a takeover without a handshake, so failures use the everyday path. Any change of
 //! an area's epoch discards all memory of the area.
@@ -19,17 +19,17 @@ use super::txns::history::History;
 use super::{Broker, HostedTopic, report_opened};
 use crate::partition::{AppendError, ReadError};
 
-/// After a move the passes run again and again, until the new owners have loaded their areas. The
-/// pause doubles from the first to the second of these.
+/// After a reassignment, the transaction passes are woken repeatedly while the new owners load
+/// their areas. The delay doubles from `WAKE_FIRST` to `WAKE_LAST`.
 const WAKE_FIRST: Duration = Duration::from_millis(10);
 const WAKE_LAST: Duration = Duration::from_secs(2);
 
-/// The outcomes of one request's claim checks, by shard.
+/// The results of one request's ownership checks, by shard.
 pub(crate) type Confirmed = BTreeMap<ShardId, Result<(), ReadError>>;
 
 impl Broker {
-    /// Follows the assignment of transaction slots and group slots. Shards take longer to open, so
-    /// they follow with the topics.
+    /// Applies changes in the assignment of transaction slots and group slots. Shards take longer
+    /// to open, so `follow_catalogue` handles them.
     pub(crate) async fn follow_slots(&self, node: &ClusterNode, history: &History) {
         let mut view = node.watch_view();
         let (mut owners, mut pause) = (None, WAKE_LAST);
@@ -72,8 +72,8 @@ impl Broker {
         }
     }
 
-    /// Gives up the shards that are no longer assigned by the epoch that they were opened with. The
-    /// caller holds [`Hosted::changing`](super::hosted::Hosted).
+    /// Releases shards that were reassigned, or whose owner epoch changed since they were opened.
+    /// The caller holds [`Hosted::changing`](super::hosted::Hosted).
     pub(super) async fn release_shards(&self) {
         let assigned = BTreeMap::from_iter(self.catalogue.shards());
         let held = self.hosted.shards().into_iter();
@@ -151,7 +151,7 @@ impl Broker {
     async fn open_shard(&self, shard: ShardId, epoch: OwnerEpoch) {
         match self.store.open_shard(shard, epoch).await {
             Ok(opened) => report_opened(&opened),
-            // It has moved on already.
+            // Another broker has already taken it over.
             Err(StoreError::Fenced) => {}
             Err(error) => {
                 tracing::error!(shard = shard.0, %error, "failed to take over shard");
@@ -175,8 +175,8 @@ impl Broker {
         self.node().is_none_or(ClusterNode::is_current)
     }
 
-    /// Makes this broker serve the assignment that is on the volume now. Returns whether it could
-    /// read it.
+    /// Reads the latest assignment from the volume and applies it. Returns whether the read
+    /// succeeded.
     pub(crate) async fn catch_up(self: &Arc<Self>) -> bool {
         let Some(node) = self.node().filter(|node| node.is_shared()) else {
             return true;
@@ -217,7 +217,7 @@ impl Broker {
         outcome
     }
 
-    /// The same for the coordinator of a group, before its offsets are read.
+    /// Checks that this broker still coordinates a group, before its offsets are read (`INV-V2`).
     pub(crate) async fn confirm_coordinator(&self, group: &str) -> Result<(), GroupError> {
         let (slot, epoch) = (self.offsets.held_slot(group)).ok_or(GroupError::NotCoordinator)?;
         let confirmed = self.confirm(Area::GroupSlot(slot), Some(epoch)).await;

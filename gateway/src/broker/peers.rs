@@ -1,7 +1,7 @@
-//! Who is asked about a transaction (KIP-890): the coordinator here, or the one at another broker.
+//! Routes verification requests (KIP-890) to a transaction's coordinator, local or remote.
 //!
-//! A partition or group may be served by another broker than the one that coordinates the
-//! transactional id. What is asked of it is asked here first; who does not coordinate it says so.
+//! A partition or group may be on a different broker than the coordinator. Each request goes to the
+//! local coordinator first, and to a peer if that returns [`TxnError::NotCoordinator`].
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -13,8 +13,8 @@ use store_adapter::fault::{Fault, planted};
 use store_adapter::ids::ProducerId;
 use store_adapter::runtime::BoxFuture;
 
-/// Coordinators at other brokers. A question that may not have been heard is answered with
-/// [`TxnError::CoordinatorNotAvailable`], within a bounded time.
+/// Transaction coordinators on other brokers. A request that gets no response fails with
+/// [`TxnError::CoordinatorNotAvailable`] within a bounded time.
 pub trait Peers: Send + Sync + Debug + 'static {
     /// As [`Txns::verify_partitions`].
     fn verify_partitions(
@@ -23,7 +23,7 @@ pub trait Peers: Send + Sync + Debug + 'static {
         session: Session,
         asked: &[Named],
     ) -> BoxFuture<'static, Result<Verified, TxnError>>;
-    /// As [`Txns::add_partitions`], by Produce.
+    /// As [`Txns::add_partitions`], on behalf of Produce.
     fn add_partitions(
         &self,
         id: &str,
@@ -38,12 +38,12 @@ pub trait Peers: Send + Sync + Debug + 'static {
         session: Session,
         group: &str,
     ) -> BoxFuture<'static, Result<Option<u64>, TxnError>>;
-    /// As [`Txns::undecided`], of every other broker.
+    /// As [`Txns::undecided`], merged from all other brokers.
     fn undecided(
         &self,
         producers: &BTreeSet<ProducerId>,
     ) -> BoxFuture<'static, Result<Undecided, TxnError>>;
-    /// As [`Txns::add_groups`], by TxnOffsetCommit.
+    /// As [`Txns::add_groups`], on behalf of TxnOffsetCommit.
     fn add_groups(
         &self,
         id: &str,
@@ -53,7 +53,7 @@ pub trait Peers: Send + Sync + Debug + 'static {
     ) -> BoxFuture<'static, Result<Added, TxnError>>;
 }
 
-/// Those of a lone broker: there are none.
+/// The [`Peers`] of a standalone broker.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoPeers;
 
@@ -120,7 +120,7 @@ impl Coordinators {
         Self { here, peers }
     }
 
-    /// The one of this broker.
+    /// The local coordinator.
     pub(super) fn here(&self) -> &Txns {
         &self.here
     }
@@ -144,7 +144,7 @@ impl Coordinators {
         }
     }
 
-    /// The addition that Produce implies.
+    /// Adds partitions to the transaction implicitly, for Produce.
     ///
     /// # Errors
     /// As [`Txns::add_partitions`].
@@ -166,7 +166,7 @@ impl Coordinators {
         }
     }
 
-    /// The number of the open transaction, if the group is in it.
+    /// The open transaction's sequence number, if the group is in it.
     ///
     /// # Errors
     /// As [`Txns::verify_group`].
@@ -185,12 +185,12 @@ impl Coordinators {
         }
     }
 
-    /// What is undecided of these producers, wherever it was decided: by who coordinates the
-    /// transaction, which may be told to other brokers later.
+    /// Queries all coordinators for these producers' undecided transactions. Local state is not
+    /// enough, because a decision may reach other brokers late.
     ///
     /// # Errors
-    /// As [`Txns::undecided`]; [`TxnError::CoordinatorNotAvailable`] where nobody answers for a
-    /// slot, which may have decided anything.
+    /// As [`Txns::undecided`]. [`TxnError::CoordinatorNotAvailable`] if no broker responds for some
+    /// slot, since that slot's decisions are unknown.
     pub async fn undecided(&self, producers: &BTreeSet<ProducerId>) -> Result<Undecided, TxnError> {
         let there = if planted(Fault::OthersNotAsked) {
             Undecided {
@@ -200,7 +200,7 @@ impl Coordinators {
         } else {
             self.peers.undecided(producers).await?
         };
-        // Last, so that nothing is decided here meanwhile.
+        // Query the local coordinator last, so that its result does not age while peers respond.
         let here = self.here.undecided(producers).await?;
         let found = here.and(there);
         if (0..self.here.slot_count()).any(|slot| !found.slots.contains(&slot)) {
@@ -209,7 +209,7 @@ impl Coordinators {
         Ok(found)
     }
 
-    /// The addition that TxnOffsetCommit implies.
+    /// Adds a group to the transaction implicitly, for TxnOffsetCommit.
     ///
     /// # Errors
     /// As [`Txns::add_groups`].

@@ -1,4 +1,4 @@
-//! What clients are told about brokers, leaders and replicas.
+//! The brokers, leaders and replicas that are reported to clients.
 //!
 //! A partition has one copy, on the shared volume. Its reported replicas are the leader and up to
 //! two other live brokers, padded with unused ids for clients that insist on more
@@ -17,12 +17,12 @@ use crate::partition::Partition;
 /// Live brokers among a partition's reported replicas.
 const LIVE_REPLICAS_MAX: usize = 3;
 
-/// The cluster at one moment.
+/// A snapshot of the cluster's metadata.
 #[derive(Debug)]
 pub(crate) struct Routing<'a> {
     broker: &'a Broker,
     view: Option<Arc<ClusterView>>,
-    /// In order, and never empty.
+    /// Sorted, and never empty.
     live: Vec<BrokerId>,
 }
 
@@ -58,7 +58,7 @@ impl Routing<'_> {
         id == self.own() || self.entry(id).is_some()
     }
 
-    /// A broker's address on the listener that has the same name as this one's `listener`th.
+    /// A broker's address on the listener whose name matches local listener number `listener`.
     pub(crate) fn address(&self, id: BrokerId, listener: usize) -> Option<(StrBytes, i32)> {
         if id == self.own() {
             return Some(self.broker.address(listener));
@@ -141,8 +141,8 @@ impl Routing<'_> {
         ids.filter(|id| !self.knows(*id))
     }
 
-    /// Whether a client may ask for these replicas: distinct brokers, live or virtual, with at
-    /// least one live one. Where the partition is placed does not depend on it.
+    /// Whether a requested replica assignment is valid: distinct brokers, live or virtual, with at
+    /// least one live. The assignment does not affect the actual placement.
     pub(crate) fn can_place(&self, asked: &[BrokerId]) -> bool {
         let known: Vec<_> = self
             .live
@@ -150,7 +150,7 @@ impl Routing<'_> {
             .copied()
             .chain(self.virtual_ids())
             .collect();
-        // Bounds the comparisons below: the list may be as long as a client likes.
+        // The client controls the length, so check it before the quadratic comparison.
         asked.len() <= known.len()
             && asked.iter().any(|id| self.live.contains(id))
             && (0..)
@@ -163,7 +163,7 @@ impl Routing<'_> {
         self.unused_ids().take(self.replication_factor() - real)
     }
 
-    /// Why a placement that [`can_place`](Self::can_place) rejects is rejected.
+    /// The error message for an assignment that [`can_place`](Self::can_place) rejects.
     pub(crate) fn placement_refusal(&self) -> String {
         match (&self.live[..], self.virtual_ids().last()) {
             ([only], None) => {

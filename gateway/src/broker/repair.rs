@@ -1,8 +1,7 @@
-//! Opens again what its storage closed: shards, and the partitions in them.
+//! Reopens shards and partitions that a storage error took offline.
 //!
-//! A full disk, a failed read, a volume that was away: such reasons pass by themselves, and nobody
-//! should have to restart a broker for them. Damage does not pass, and what another broker took
-//! over is not ours to open.
+//! A full disk, a failed read or an unreachable volume is transient and should not require a
+//! restart. Corrupt data, and shards that another broker took over, are not reopened.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,26 +16,26 @@ use super::alter::BROKER_KEPT;
 use super::hosted::KEPT;
 use crate::partition::AppendError;
 
-/// How often shards are looked at when nothing is known to be closed.
+/// Interval between checks while nothing is known to be offline.
 const LOOK: Duration = Duration::from_secs(5);
-/// Between two tries: at first, and at most.
+/// Bounds of the retry backoff.
 const RETRY_MIN: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(5);
 
-/// What of the broker serves.
+/// The health of this broker's shards and partitions.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Condition {
-    /// Partitions.
+    /// Partitions that this broker leads.
     pub partitions: usize,
-    /// Partitions that their storage does not serve.
+    /// Partitions that are offline.
     pub offline: usize,
-    /// One of these, with the reason.
+    /// One offline partition, with the reason.
     pub example: Option<String>,
-    /// Partitions at whose end records are gone that had been durable.
+    /// Partitions that lost durable records from the end of their log.
     pub cut: usize,
-    /// One of these.
+    /// One such partition, with the number of offsets lost.
     pub cut_example: Option<String>,
-    /// A topic with configs that are not in force, and why.
+    /// Describes an invalid stored broker or topic config, if there is one.
     pub refused: Option<String>,
     /// Shards that this broker owns.
     pub shards: usize,
@@ -44,7 +43,7 @@ pub struct Condition {
     pub closed: Vec<String>,
 }
 
-/// Logs what is to be known of a shard that was opened.
+/// Logs the corrupt partitions and the incomplete write, if any, found when a shard was opened.
 pub fn report_opened(opened: &ShardInfo) {
     for (log, error) in &opened.damaged {
         tracing::error!(%log, %error, "partition log is corrupt and offline");
@@ -60,7 +59,7 @@ pub fn report_opened(opened: &ShardInfo) {
 }
 
 impl Broker {
-    /// What is stored and not in force: of the broker, else of the first topic that has such.
+    /// Describes the invalid broker configs, or else those of the first topic that has any.
     fn refused_configs(&self) -> Option<String> {
         let defaults = self.topic_defaults();
         if !defaults.refused.is_empty() {
@@ -77,7 +76,7 @@ impl Broker {
         Some(format!("{}: {why}; {KEPT}{others}", first.name))
     }
 
-    /// What of it serves; without I/O.
+    /// Reports the health of shards and partitions, without I/O.
     pub fn condition(&self) -> Condition {
         let mut condition = Condition::default();
         for shard in self.hosted.shards().into_keys() {
@@ -137,9 +136,9 @@ impl Broker {
         drop(self.env.runtime.spawn("repair", task));
     }
 
-    /// Tries once to open what is closed and may be opened again.
+    /// Tries once to reopen each shard and partition that has a transient error.
     async fn repair(&self, told: &mut BTreeMap<ShardId, Told>) -> Result<(), StoreError> {
-        // A topic that is being deleted must not get its logs back.
+        // The lock prevents recreating the logs of a topic that is being deleted.
         let _one_at_a_time = self.hosted.changing.lock().await;
         let mut outcome = self.repair_shards(told).await;
         for topic in self.topics() {
@@ -158,7 +157,7 @@ impl Broker {
                         let topic = &*topic.name;
                         tracing::info!(topic, partition = number, "reopened partition");
                     }
-                    // No other one fares better.
+                    // The remaining partitions would fail too.
                     Err(error @ StoreError::Full { .. }) => return Err(error),
                     Err(error) => outcome = outcome.and(Err(error)),
                 }
@@ -198,7 +197,7 @@ impl Broker {
 }
 
 fn log_not_opened(shard: ShardId, error: &StoreError, due: impl FnOnce() -> bool) {
-    // Of a full disk it is said once where it began.
+    // A full disk is logged once, where it is detected.
     if !matches!(error, StoreError::Full { .. }) && due() {
         tracing::warn!(shard = shard.0, %error, "failed to reopen shard; retrying");
     } else {

@@ -1,4 +1,4 @@
-//! Looks at every partition now and then, and deletes what its topic does not keep.
+//! The periodic task that deletes records according to each topic's retention configs.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::partition::TrimError;
 
 impl Broker {
     /// Applies retention after `log.initial.task.delay.ms`, and then every
-    /// `log.retention.check.interval.ms`, with the topics' configs of then.
+    /// `log.retention.check.interval.ms`, with each topic's current configs.
     pub(super) fn start_retention(self: &Arc<Self>) {
         let broker = Arc::downgrade(self);
         let clock = self.env.clock.clone();
@@ -44,8 +44,8 @@ impl Broker {
             if self.stopping.is_cancelled() {
                 return;
             }
-            // As it is now: a look at many partitions takes long, and what an answered change keeps
-            // must stay.
+            // Reread the configs for each partition: a pass can be slow, and must respect a change
+            // that was acknowledged in the meantime.
             let topic = self.topic_by_id(topic.id);
             let reclaimed = topic.filter(|topic| topic.rules.delete && topic.reclaims());
             let Some(topic) = reclaimed else {
@@ -63,7 +63,7 @@ impl Broker {
                         "retention deleted records"
                     );
                 }
-                // Its storage or its leadership is gone, which is said elsewhere.
+                // Storage errors and lost leadership are logged elsewhere.
                 Ok(None) | Err(TrimError::NotLeader | TrimError::Storage(_)) => {}
                 Err(error) => {
                     tracing::warn!(

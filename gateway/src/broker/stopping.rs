@@ -1,13 +1,14 @@
-//! Snapshots at a stop, in a time that is bounded: who stops a broker kills it when it takes long.
+//! Writes snapshots at shutdown within a time limit, because supervisors kill a slow process.
 
 use std::cmp::Reverse;
 use std::time::Duration;
 
-/// How long snapshots are begun at a stop. Those that are not written are not missed: the next
-/// start reads what they would have had.
+/// No snapshot is started after this long. Skipping one loses no data: the next startup replays
+/// more of the log.
 const BEGUN_FOR: Duration = Duration::from_secs(5);
 
-/// Writes what changed, that of the most bytes first; how many are left because time is up.
+/// Writes the entries with the most unsaved bytes first. Returns how many were skipped at the
+/// deadline.
 pub(super) async fn most_first<T>(
     mut changed: Vec<(u64, T)>,
     write: impl AsyncFn(T),
@@ -32,7 +33,7 @@ mod tests {
 
     use super::*;
 
-    /// What is written of these, and how many are left, where a write takes so long.
+    /// Returns the names written and the number skipped, if each write takes `takes_ms`.
     async fn written(changed: &[(u64, &'static str)], takes_ms: u64) -> (Vec<&'static str>, usize) {
         let (now, done) = (Cell::new(Duration::ZERO), RefCell::new(Vec::new()));
         let write = async |name| {

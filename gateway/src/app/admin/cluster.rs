@@ -1,4 +1,4 @@
-//! What the admin API sees of the cluster, and how it reaches the other brokers.
+//! The admin API's view of the cluster, and its queries to other brokers.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

@@ -1,4 +1,4 @@
-//! What the admin API sees of topics, groups, configuration and recent activity.
+//! The admin API's view of topics, groups, configuration and recent activity.
 
 use std::sync::Arc;
 use std::time::Duration;

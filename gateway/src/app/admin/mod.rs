@@ -1,6 +1,6 @@
-//! What the admin surface sees of this process, and the thread that serves it.
+//! Health checks, and the thread that serves the admin API.
 //!
-//! It has a thread of its own: a process whose workers are wedged must still be able to say so.
+//! The API has its own thread, so that it can still report when the workers are stuck.
 
 mod cluster;
 mod config;
@@ -36,10 +36,10 @@ use crate::security::Security;
 pub(crate) use transactions::Transactions;
 
 const BEAT_INTERVAL: Duration = Duration::from_secs(1);
-/// Without a beat for so long, the workers make no progress.
+/// The workers count as stuck after this long without a heartbeat.
 const BEAT_LATE: Duration = Duration::from_secs(5);
 
-/// What health looks at.
+/// The components that the health checks inspect.
 #[derive(Debug)]
 pub(crate) struct HealthParts {
     pub(crate) env: Env,
@@ -51,7 +51,7 @@ pub(crate) struct HealthParts {
     pub(crate) requests: ByteBudget,
 }
 
-/// The state that health is made of.
+/// The state of the health checks.
 #[derive(Debug)]
 pub(crate) struct Health {
     parts: HealthParts,
@@ -71,7 +71,7 @@ impl Health {
         health
     }
 
-    /// From now on the process is not ready.
+    /// Fails readiness from now on.
     pub(crate) fn drain(&self) {
         self.draining.store(true, Ordering::Relaxed);
     }
@@ -84,7 +84,7 @@ impl Health {
         self.beat_ms.store(self.now_ms(), Ordering::Relaxed);
     }
 
-    /// Beats on the workers until `stop`.
+    /// Runs a heartbeat task on the workers until `stop`.
     pub(crate) fn start_beating(self: &Arc<Self>, stop: CancellationToken) {
         let beats = Box::pin(Arc::clone(self).beat_until(stop));
         drop(self.parts.env.runtime.spawn("beat", beats));
@@ -127,7 +127,7 @@ impl Health {
     }
 }
 
-/// The checks of what serves: partly down is degraded, wholly down is not ready.
+/// Checks shards and partitions: degraded if any is offline, not ready if all shards are.
 fn serving(condition: &Condition) -> [Check; 2] {
     let shards = match condition.closed.first() {
         Some(first) if condition.closed.len() == condition.shards => {
@@ -171,19 +171,19 @@ fn cluster(link: &Link) -> Check {
     Check::degraded("cluster", (!failed.is_empty()).then(|| failed.join("; ")))
 }
 
-/// What coordinators can't answer for yet, in slots.
+/// Describes the transaction and group slots that are still loading, if any.
 fn loading(txns: usize, groups: usize) -> Option<String> {
     (txns + groups > 0)
         .then(|| format!("still loading {txns} transaction slots and {groups} group slots"))
 }
 
-/// What coordinators can't do while the volume takes nothing.
+/// The message for coordinators whose writes are failing.
 fn unwritten() -> String {
     "disk writes are failing; offset commits and transactions get retriable errors".to_owned()
 }
 
 impl Health {
-    /// Damaged files, by path.
+    /// The paths of corrupt files.
     fn damaged(&self) -> BTreeSet<String> {
         let volume = self.parts.node.damage().into_iter();
         let paths = volume.map(|damage| damage.path);
@@ -276,7 +276,7 @@ pub(crate) fn serve(
     on_thread(env, options.serve(listener, parts, stop.cancelled_owned()))
 }
 
-/// The same while there is no broker yet: `why` is told by `/readyz`.
+/// Like [`serve`], before the broker has started. `/readyz` reports `why`.
 pub(crate) fn serve_starting(
     env: &Env,
     listener: TcpListener,
@@ -317,7 +317,7 @@ fn on_thread(
     env.runtime.spawn_io("admin", Box::pin(task))
 }
 
-/// A process that waits for what its broker needs to start.
+/// The health of a process whose startup is blocked, with the reason.
 struct NotStarted(String);
 
 impl Views for NotStarted {

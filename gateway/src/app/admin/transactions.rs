@@ -1,4 +1,4 @@
-//! What the admin surface sees of transactions, and does about them.
+//! The admin API's transaction queries and actions.
 
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
@@ -36,11 +36,11 @@ use crate::handlers::list_transactions;
 use crate::layers::faults::Injector;
 use crate::metrics::error_name;
 
-/// Ids that one pass takes care of.
+/// Maximum transactional IDs that one pass processes.
 const PASS_MAX: usize = 10_000;
-/// Of them, at one time.
+/// Transactional IDs processed concurrently.
 const AT_ONCE: usize = 64;
-/// Jobs that wait for the io task, or for the worker.
+/// Maximum jobs queued for the I/O task, and for the worker.
 const JOBS_MAX: usize = 64;
 
 /// The transactions of a broker.
@@ -54,7 +54,7 @@ pub(crate) struct Transactions {
     files: IoTask,
     cluster: Option<Cluster>,
     data: Data,
-    /// What takes long, for a thread of its own.
+    /// Sends slow queries to the worker thread.
     jobs: mpsc::Sender<Job>,
 }
 
@@ -290,7 +290,7 @@ fn hold_view(hold: Hold) -> HoldView {
     }
 }
 
-/// Carries out what is decided, and has written what was only derived.
+/// Completes prepared transactions, and flushes the completed states to their slot files.
 async fn finish(txns: Txns) -> Pass {
     let due = txns.unfinished();
     let one = txns.clone();
@@ -312,7 +312,7 @@ async fn finish(txns: Txns) -> Pass {
     pass
 }
 
-/// Has `one` take care of each; whether there was anything to do.
+/// Runs `one` for up to [`PASS_MAX`] due IDs. `one` returns whether it had anything to do.
 async fn pass<F: Future<Output = Result<bool, String>> + Send>(
     due: Vec<Arc<str>>,
     one: impl Fn(Arc<str>) -> F + Send,
@@ -332,7 +332,7 @@ async fn pass<F: Future<Output = Result<bool, String>> + Send>(
     while let Some((id, outcome)) = outcomes.next().await {
         match outcome {
             Ok(true) => pass.done.push(id),
-            // What ended in between was ended by somebody else.
+            // Another task or a client ended it first.
             Ok(false) => {}
             Err(error) => pass.failed.push((id, error)),
         }
@@ -344,13 +344,12 @@ async fn pass<F: Future<Output = Result<bool, String>> + Send>(
 
 type Read = Box<dyn FnOnce(SharedFiles) -> BoxFuture<'static, ()> + Send>;
 
-/// Does jobs one after the other, where nobody else waits for the thread. When the sender is
-/// dropped its task ends.
+/// Starts a dedicated thread that runs jobs one at a time, until the sender is dropped.
 fn start_worker(env: &Env) -> mpsc::Sender<Job> {
     let (jobs, mut queue) = mpsc::channel::<Job>(JOBS_MAX);
     let task = async move {
         while let Some(job) = queue.recv().await {
-            // A defect in one answer is none of the others.
+            // A panic in one job must not affect the others.
             if std::panic::catch_unwind(AssertUnwindSafe(job)).is_err() {
                 tracing::error!("an admin API request handler panicked");
             }
@@ -360,7 +359,7 @@ fn start_worker(env: &Env) -> mpsc::Sender<Job> {
     jobs
 }
 
-/// Reads files of the volume, one job at a time. When it is dropped its task ends.
+/// Reads files on the volume, one job at a time. Dropping it ends the task.
 #[derive(Debug)]
 struct IoTask(mpsc::Sender<Read>);
 

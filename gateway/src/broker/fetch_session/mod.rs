@@ -2,28 +2,28 @@
 //! are arguments.
 //!
 //! Bounds: at most `max.incremental.fetch.session.cache.slots` sessions, of [`SESSION_MAX`] bytes
-//! each and [`TOTAL_MAX`] together. A request that would need more gets no session and is answered
-//! all the same; a session that would outgrow them ends, and its client asks for all it wants.
+//! each and [`TOTAL_MAX`] together. A full fetch that exceeds them is served without a session. A
+//! session that outgrows them is closed, and its client falls back to a full fetch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
-/// A session may be replaced by another one after this long without use, ms (Kafka's
+/// Idle time after which a session may be evicted (Kafka's
 /// `MIN_INCREMENTAL_FETCH_SESSION_EVICTION_MS`).
 const EVICTION_MS: u64 = 120_000;
 
-/// Bytes that the partitions of one session may take: what Kafka names in a request of 1 MiB.
+/// Memory limit of one session: about the partitions that fit in a 1 MiB request.
 const SESSION_MAX: usize = 8 << 20;
-/// Bytes that those of all sessions may take.
+/// Memory limit of all sessions together.
 const TOTAL_MAX: usize = 64 << 20;
-/// Bytes that a partition takes in both maps, its name not counted.
+/// Memory per partition in both maps, excluding the topic name.
 const ENTRY: usize = 256;
 
-/// Session epoch of a request that wants everything, and a session for it.
+/// Session epoch of a full fetch that creates a session.
 const FULL_EPOCH: i32 = 0;
-/// Session epoch of one that wants no session, or none any more.
+/// Session epoch of a full fetch that closes its session or uses none.
 const FINAL_EPOCH: i32 = -1;
 
 /// How a partition is named in one session: by topic id from v13 on, by name before.
@@ -37,7 +37,7 @@ pub struct FetchKey {
     pub partition: i32,
 }
 
-/// What a client asks of one partition.
+/// The fetch parameters of one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FetchWish {
     /// First offset wanted.
@@ -50,12 +50,12 @@ pub struct FetchWish {
     pub last_fetched_epoch: i32,
 }
 
-/// What an answer said of one partition, for comparing.
+/// One partition's response, summarized to detect changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Answered {
     /// High watermark.
     pub high_watermark: i64,
-    /// First offset.
+    /// Log start offset.
     pub log_start: i64,
     /// Whether records were returned.
     pub has_records: bool,
@@ -63,32 +63,32 @@ pub struct Answered {
     pub has_error: bool,
 }
 
-/// Why a session request is refused; the whole answer carries it.
+/// A session error, returned as the response's top-level error code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum SessionError {
-    /// 70.
+    /// `FETCH_SESSION_ID_NOT_FOUND (70)`.
     #[error("fetch session not found")]
     NotFound,
-    /// 71.
+    /// `INVALID_FETCH_SESSION_EPOCH (71)`.
     #[error("invalid fetch session epoch")]
     InvalidEpoch,
-    /// 106.
+    /// `FETCH_SESSION_TOPIC_ID_ERROR (106)`.
     #[error("a fetch session cannot switch between topic names and topic ids")]
     TopicIdMismatch,
 }
 
-/// What is to be read for a request.
+/// The partitions to read for a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FetchPlan {
-    /// Session id of the answer; 0 for none.
+    /// Session id of the response; 0 for none.
     pub session_id: i32,
-    /// Whether only what changed is answered.
+    /// Whether the response omits unchanged partitions.
     pub incremental: bool,
     /// Partitions in the order in which they are served.
     pub wishes: Vec<(FetchKey, FetchWish)>,
 }
 
-/// A decoded fetch request, as far as sessions care.
+/// The session-related fields of a Fetch request.
 #[derive(Debug, Clone)]
 pub struct SessionRequest {
     /// Session id of the request; 0 for none.
@@ -106,9 +106,9 @@ pub struct SessionRequest {
 #[derive(Debug)]
 struct Entry {
     wish: FetchWish,
-    /// Place in the order of serving.
+    /// Position in the read order.
     place: u64,
-    /// High watermark and log start last answered.
+    /// The high watermark and log start offset last sent.
     sent: Option<(i64, i64)>,
 }
 
@@ -121,7 +121,7 @@ struct Session {
     next_place: u64,
     entries: BTreeMap<FetchKey, Entry>,
     order: BTreeMap<u64, FetchKey>,
-    /// Bytes that they take.
+    /// Memory used by the entries.
     bytes: usize,
 }
 
@@ -130,7 +130,7 @@ struct Session {
 pub struct FetchSessions {
     slots: usize,
     sessions: BTreeMap<i32, Session>,
-    /// Bytes that all of them take.
+    /// Memory used by all sessions.
     bytes: usize,
 }
 
@@ -154,7 +154,8 @@ impl FetchSessions {
         self.sessions.is_empty()
     }
 
-    /// Decides what a request reads. `random` makes a new session's id.
+    /// Creates, updates or closes the request's session, and returns the partitions to read. A new
+    /// session's id is derived from `random`.
     pub fn plan(
         &mut self,
         request: SessionRequest,
@@ -200,7 +201,7 @@ impl FetchSessions {
             session.forget(key);
         }
         let mut fits = true;
-        // As in Kafka, what is both wanted and to be forgotten is forgotten.
+        // As in Kafka, a partition that is both requested and forgotten is forgotten.
         let wanted = request.wishes.into_iter();
         for (key, wish) in wanted.filter(|(key, _)| !forgotten.contains(key)) {
             fits = session.put(key, wish);
@@ -231,7 +232,7 @@ impl FetchSessions {
         }
     }
 
-    /// Whether an incremental answer must name `key`; records what it says.
+    /// Records a partition's response. Returns whether an incremental response must include it.
     pub fn answer(&mut self, session_id: i32, key: &FetchKey, answered: Answered) -> bool {
         let Some(session) = self.sessions.get_mut(&session_id) else {
             return true;
@@ -241,7 +242,7 @@ impl FetchSessions {
         };
         let now = (answered.high_watermark, answered.log_start);
         let changed = entry.sent != Some(now);
-        // After an error the next answer names the partition again, whatever it says.
+        // After an error, the next response includes the partition even if it is unchanged.
         entry.sent = (!answered.has_error).then_some(now);
         if answered.has_records {
             session.order.remove(&entry.place);
@@ -288,7 +289,7 @@ impl FetchSessions {
         closed.is_some()
     }
 
-    /// Whether `bytes` more find room, for which idle sessions give way.
+    /// Evicts idle sessions until `bytes` more fit. Returns whether they do.
     fn fit(&mut self, bytes: usize, now_ms: u64) -> bool {
         while self.bytes + bytes > TOTAL_MAX {
             let idle = self.idlest(now_ms);
@@ -299,7 +300,7 @@ impl FetchSessions {
         true
     }
 
-    /// The session that was not used for the longest time, if that is long enough.
+    /// The least recently used session, if it has been idle long enough to evict.
     fn idlest(&self, now_ms: u64) -> Option<i32> {
         let idle = |session: &Session| now_ms.saturating_sub(session.used_ms) >= EVICTION_MS;
         let idle = self.sessions.iter().filter(|(_, session)| idle(session));
@@ -324,13 +325,13 @@ impl FetchSessions {
 }
 
 impl FetchKey {
-    /// Bytes that it takes in a session.
+    /// The memory charged for this partition in a session.
     fn bytes(&self) -> usize {
         ENTRY + self.name.len()
     }
 }
 
-/// A partition that is named many times is read once, as it was named last.
+/// Removes duplicate partitions, keeping the first position and the last parameters.
 fn each_once(wishes: Vec<(FetchKey, FetchWish)>) -> Vec<(FetchKey, FetchWish)> {
     let mut last = BTreeMap::new();
     for (key, wish) in &wishes {
@@ -341,13 +342,13 @@ fn each_once(wishes: Vec<(FetchKey, FetchWish)>) -> Vec<(FetchKey, FetchWish)> {
 }
 
 impl Session {
-    /// What is read, in the order of serving.
+    /// The session's partitions, in read order.
     fn wishes(&self) -> Vec<(FetchKey, FetchWish)> {
         let entry = |key: &FetchKey| self.entries.get(key).map(|entry| (key.clone(), entry.wish));
         self.order.values().filter_map(entry).collect()
     }
 
-    /// False if there is no room for it.
+    /// Adds or updates a partition. Returns false if the session is full.
     fn put(&mut self, key: FetchKey, wish: FetchWish) -> bool {
         if let Some(entry) = self.entries.get_mut(&key) {
             entry.wish = wish;

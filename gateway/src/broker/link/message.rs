@@ -1,5 +1,5 @@
-//! What brokers send each other, as JSON. A change that an older broker cannot read needs a new
-//! peer protocol version.
+//! The JSON messages between brokers. A change that an older broker cannot read needs a new peer
+//! protocol version.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -82,7 +82,7 @@ pub(crate) enum Response {
     Added(Added),
     InTxn(Option<u64>),
     Undecided(Undecided),
-    /// For each partition that was asked for; `None` unless the receiver leads it.
+    /// One entry per requested partition; `None` unless the receiver leads it.
     Producers(Vec<Option<Vec<Producer>>>),
     Failed(TxnError),
     Done,

@@ -1,5 +1,5 @@
-//! This broker's link to the others: which one to ask, and for how long to wait. The transport
-//! moves the bytes, and `handlers::peer` answers.
+//! Routing and timeouts for requests to other brokers. A [`PeerTransport`] carries them, and
+//! `handlers::peer` handles them.
 
 pub(crate) mod message;
 
@@ -30,7 +30,7 @@ pub enum PeerError {
     /// The other broker certainly did not receive it.
     #[error("{0}")]
     NotSent(String),
-    /// The other broker may have carried it out.
+    /// The other broker may have executed it.
     #[error("{0}")]
     Unknown(String),
 }
@@ -46,7 +46,7 @@ pub trait PeerTransport: Send + Sync + Debug + 'static {
     ) -> BoxFuture<'static, Result<Bytes, PeerError>>;
 }
 
-/// The link; clones share it.
+/// The client for requests to other brokers. Clones share their state.
 #[derive(Debug, Clone)]
 pub(crate) struct Link {
     env: Env,
@@ -79,7 +79,7 @@ impl Link {
         ids.filter(|id| *id != self.node.broker()).collect()
     }
 
-    /// Sends a request, and waits until `patience` is over or the other broker is gone.
+    /// Sends a request. Fails after the timeout `patience`, or if the target stops or restarts.
     pub(crate) async fn call(
         &self,
         to: BrokerId,
@@ -147,7 +147,7 @@ impl Link {
         self.unreachable.lock().clone()
     }
 
-    /// Asks the coordinator of a transaction.
+    /// Sends a request to a transaction's remote coordinator.
     fn ask<T: Send + 'static>(
         &self,
         (id, session, client): (&str, Session, Option<&Client>),

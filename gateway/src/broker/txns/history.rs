@@ -1,8 +1,9 @@
-//! The history of transactional ids: a bounded journal on the volume, for people.
+//! Transaction history: a bounded, best-effort log of state transitions on the volume, for
+//! operators.
 //!
-//! One io task takes transitions from a bounded queue and appends them, a file an owner epoch and
-//! slot, without a sync: nobody waits for it. What the queue or the volume does not take is counted
-//! and lost. Reading goes through the same queue, so a reader sees what was recorded before.
+//! One I/O task appends transitions from a bounded queue to files named by slot and owner epoch. It
+//! never syncs, and no Kafka request waits for it. Entries are counted and dropped if the queue is
+//! full or a write fails. Reads use the same queue, so they see all earlier writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,27 +24,27 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use super::activity::{Activity, Event};
 pub use crate::metrics::HistoryCounters;
 
-/// Transitions that wait for the io task; further ones are lost.
+/// Maximum queued transitions; further ones are dropped.
 const QUEUE_MAX: usize = 4096;
-/// Partitions and groups of the transitions that wait; further ones are lost.
+/// Maximum partitions and groups in all queued transitions; further transitions are dropped.
 const QUEUE_NAMES_MAX: usize = 1 << 18;
 /// The time between rounds of writes under load. A thread wake-up and a write for each transition
 /// would cost a fifteenth of the broker's CPU time.
 const ROUND_INTERVAL: Duration = Duration::from_millis(50);
-/// How much unused time is saved up, so that a quiet broker writes each transition at once.
+/// Burst allowance, so that a quiet broker writes each transition immediately.
 const BURST: Duration = Duration::from_secs(5);
-/// Length at which a file is closed and the next one begun, bytes.
+/// Size at which a file is rolled.
 const FILE_BYTES_MAX: u64 = 256 << 10;
-/// Bytes of a slot's closed files that are kept; older files are removed.
+/// Bytes of closed files retained per slot; older files are removed.
 const SLOT_BYTES_MAX: u64 = 1 << 20;
-/// Files of a slot that are kept.
+/// Files retained per slot.
 const SLOT_FILES_MAX: usize = 64;
-/// Longest file that is read: a round may lengthen one by many partitions.
+/// Largest file that is read. One round with many partitions can far exceed the roll size.
 const READ_BYTES_MAX: u64 = 64 << 20;
-/// How long nothing is tried after a failed write.
+/// How long entries are dropped after a failed write.
 const PAUSE: Duration = Duration::from_secs(5);
 
-/// What is kept of one id.
+/// The retained history of one transactional ID.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct HistoryRead {
     /// Its transitions, oldest first.
@@ -52,12 +53,12 @@ pub struct HistoryRead {
     pub unreadable: usize,
 }
 
-/// A transition of an id of a slot.
+/// A queued transition.
 #[derive(Debug)]
 struct Record {
     slot: u32,
     event: Arc<Event>,
-    /// Given back when it is written.
+    /// Its share of [`QUEUE_NAMES_MAX`], released after the write.
     room: OwnedSemaphorePermit,
 }
 
@@ -69,11 +70,11 @@ enum Order {
     Flush(oneshot::Sender<()>),
 }
 
-/// The journal. When the last clone is dropped its io task ends.
+/// A handle to the history log. Dropping it ends the I/O task.
 #[derive(Debug)]
 pub struct History {
     orders: mpsc::Sender<Order>,
-    /// For partitions and groups.
+    /// Enforces [`QUEUE_NAMES_MAX`].
     room: Arc<Semaphore>,
     owned: Arc<Mutex<BTreeMap<u32, OwnerEpoch>>>,
     counters: Arc<HistoryCounters>,
@@ -81,7 +82,7 @@ pub struct History {
 }
 
 impl History {
-    /// Starts the journal of the slots that this broker owns.
+    /// Starts the history writer for the slots that this broker owns.
     pub fn start(env: &Env, volume: Arc<dyn Volume>, owned: Vec<(u32, OwnerEpoch)>) -> Arc<Self> {
         let (orders, queue) = mpsc::channel(QUEUE_MAX);
         let counters = Arc::new(HistoryCounters::default());
@@ -111,7 +112,7 @@ impl History {
         self.owned.lock().extend(owned.iter().copied());
     }
 
-    /// What was lost since the process began.
+    /// Counts of the entries lost since startup.
     pub fn counters(&self) -> &Arc<HistoryCounters> {
         &self.counters
     }
@@ -124,10 +125,10 @@ impl History {
         }
     }
 
-    /// What is kept of an id of `slot`, of earlier owners too.
+    /// Reads the history of `id` in `slot`, including entries from earlier owners.
     ///
     /// # Errors
-    /// If the directory can't be read, or the broker stops.
+    /// If the directory cannot be read, or the broker is shutting down.
     pub async fn read(&self, slot: u32, id: &str) -> Result<HistoryRead, String> {
         let (reply, answer) = oneshot::channel();
         let order = Order::Read(slot, id.into(), reply);
@@ -140,8 +141,8 @@ impl History {
 impl HistorySink for History {
     fn record(&self, slot: u32, transactional_id: &str, transition: &Transition) {
         if (transition.from, transition.to) == (TxnState::Ongoing, TxnState::Ongoing) {
-            // A line for each partition that is added, with all that were, would push out those of
-            // every other id: what ends the transaction has them.
+            // A line per added partition, each listing all partitions so far, would evict the
+            // history of other IDs. The transition that ends the transaction lists them all.
             return;
         }
         let event = Arc::new(Event {
@@ -168,13 +169,13 @@ impl HistorySink for History {
     }
 }
 
-/// Partitions and groups of a transition.
+/// Counts the partitions and groups of a transition.
 fn names(transition: &Transition) -> usize {
     let partitions = transition.partitions.values().map(BTreeSet::len);
     partitions.sum::<usize>() + transition.groups.len()
 }
 
-/// The file of a slot that is written.
+/// A slot's active file.
 #[derive(Debug)]
 struct Open {
     file: Arc<dyn VolumeFile>,
@@ -183,15 +184,15 @@ struct Open {
     len: u64,
 }
 
-/// The io task.
+/// The I/O task that writes and reads history files.
 #[derive(Debug)]
 struct Keeper {
     env: Env,
     volume: Arc<dyn Volume>,
     owned: Arc<Mutex<BTreeMap<u32, OwnerEpoch>>>,
-    /// At most one a slot.
+    /// The active file of each slot.
     open: BTreeMap<u32, Open>,
-    /// Until when nothing is tried, by the monotonic clock.
+    /// When writes resume after a failure, by the monotonic clock.
     paused: Option<Duration>,
     counters: Arc<HistoryCounters>,
 }
@@ -229,7 +230,7 @@ impl Keeper {
         }
     }
 
-    /// Writes what is queued. The order that ended the round.
+    /// Writes the queued transitions as one batch. Returns the read or flush that ended it, if any.
     async fn round(&mut self, first: Record, queue: &mut mpsc::Receiver<Order>) -> Option<Order> {
         let mut lines: BTreeMap<u32, Vec<Bytes>> = BTreeMap::new();
         let mut taken = Some(first);
@@ -273,13 +274,13 @@ impl Keeper {
     fn pause(&mut self, slot: u32, error: &VolumeError) {
         self.paused = Some(self.env.clock.monotonic() + PAUSE);
         if let VolumeError::NoSpace { .. } = error {
-            // A full disk is said once, by who watches it. The next write overwrites this one.
+            // `SpaceWatch` logs a full disk once. The next write overwrites any partial data.
             tracing::debug!(slot, %error, "failed to write transaction history; dropping entries");
             return;
         }
         tracing::warn!(slot, %error, "failed to write transaction history; dropping entries");
         if let Some(open) = self.open.get_mut(&slot) {
-            // The next write begins another file.
+            // Make the next write roll the file.
             open.len = FILE_BYTES_MAX;
         }
     }
@@ -299,7 +300,7 @@ impl Keeper {
         Ok(())
     }
 
-    /// Begins the next file of a slot, and removes the oldest ones.
+    /// Starts a slot's next file, and removes the oldest ones.
     async fn begin(&mut self, slot: u32) -> Result<(), VolumeError> {
         let Some(epoch) = self.owned.lock().get(&slot).copied() else {
             return Ok(());
@@ -310,7 +311,7 @@ impl Keeper {
             let path = Place::TxnHistory(slot, epoch, seq).path();
             match self.volume.create_new(&path).await {
                 Ok(file) => break file,
-                // An attempt whose answer was an error may have made it.
+                // An earlier attempt may have created it despite returning an error.
                 Err(VolumeError::AlreadyExists { .. }) => seq += 1,
                 Err(error) => return Err(error),
             }
@@ -333,7 +334,7 @@ impl Keeper {
     async fn prune(&self, slot: u32) -> Result<(), VolumeError> {
         let mut files = self.files(slot).await?;
         let mut bytes = 0;
-        // The newest, which is being written, stays.
+        // Always keep the active file.
         files.pop();
         for (index, path) in files.iter().rev().enumerate() {
             bytes += self.volume.open(path).await?.size().await?;
@@ -373,7 +374,7 @@ impl Keeper {
                     found.lines.extend(wanted);
                     found.unreadable += unreadable;
                 }
-                // Its owner has removed it since.
+                // The slot's owner removed it after the listing.
                 Err(error) if error.is_not_found() => {}
                 Err(error) => {
                     tracing::debug!(%error, "failed to read a transaction history file");

@@ -1,6 +1,7 @@
-//! The fault that holds markers: Prepare* stays until it is released, so that it can be watched.
+//! An injected fault that delays markers, so that a transaction can be observed in `PrepareCommit`
+//! or `PrepareAbort`.
 //!
-//! A decorator of the ports. What is held is asked for again by whoever carries decisions out.
+//! It wraps the coordinator's [`TxnPorts`]. A held write fails after a short wait and is retried.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,29 +18,29 @@ use store_adapter::ids::{BrokerId, ProducerEpoch, ProducerId};
 use store_adapter::runtime::Env;
 use tokio::sync::watch;
 
-/// Faults at one time.
+/// Maximum number of active holds.
 const HOLDS_MAX: usize = 1000;
-/// How long one order waits to be released before it is refused: the pass that carries decisions
-/// out has others to look after.
+/// How long a held write waits before it fails, so that the reconcile pass can move on to other
+/// transactions.
 const WAIT: Duration = Duration::from_secs(1);
 
-/// What is held.
+/// An active fault that holds markers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hold {
-    /// Its number.
+    /// The fault's ID.
     pub number: u64,
     /// The transactional id whose markers are held; `None` for all.
     pub transactional_id: Option<Arc<str>>,
-    /// Since when, ms since the Unix epoch.
+    /// Creation time, in ms since the Unix epoch.
     pub since_ms: i64,
-    /// Orders that were held.
+    /// Attempts held so far: marker writes, queue entries and offset decisions.
     pub orders: u64,
 }
 
 #[derive(Debug)]
 struct Rule {
     hold: Hold,
-    /// The producers that the id is known to have had.
+    /// The producer IDs seen for the transactional ID.
     pids: BTreeSet<ProducerId>,
 }
 
@@ -64,7 +65,7 @@ pub struct Holds {
 }
 
 impl Holds {
-    /// None yet.
+    /// Creates an empty set of holds.
     pub fn new(env: &Env) -> Arc<Self> {
         Arc::new(Self {
             env: env.clone(),
@@ -73,8 +74,8 @@ impl Holds {
         })
     }
 
-    /// Holds the markers and group decisions of all, or of one id, of which `pid` is the present
-    /// producer if it has one. `None` if there are too many holds.
+    /// Holds the markers and offset decisions of one transactional ID, or of all. `pid` is that
+    /// ID's current producer ID, if any. Returns `None` if there are too many holds.
     pub fn add(&self, transactional_id: Option<&str>, pid: Option<ProducerId>) -> Option<Hold> {
         let mut rules = self.rules.lock();
         if rules.by_number.len() >= HOLDS_MAX {
@@ -95,28 +96,28 @@ impl Holds {
         Some(hold)
     }
 
-    /// A number for a fault of another kind.
+    /// Allocates an ID for another kind of fault, from the same sequence.
     pub(crate) fn next_number(&self) -> u64 {
         let mut rules = self.rules.lock();
         rules.last += 1;
         rules.last
     }
 
-    /// Releases what one hold held; whether there was one of that number.
+    /// Releases a hold. Returns whether it existed.
     pub fn release(&self, number: u64) -> bool {
         let found = self.rules.lock().by_number.remove(&number).is_some();
         self.released.send_modify(|count| *count += 1);
         found
     }
 
-    /// Every hold, in order of numbers.
+    /// All holds, oldest first.
     pub fn list(&self) -> Vec<Hold> {
         let rules = self.rules.lock();
         let rules = rules.by_number.values();
         rules.map(|rule| rule.hold.clone()).collect()
     }
 
-    /// The ports with what can be held.
+    /// Wraps `ports` so that holds apply to them.
     pub fn around(self: &Arc<Self>, ports: TxnPorts) -> TxnPorts {
         TxnPorts {
             markers: Arc::new(Held(Arc::clone(self), ports.markers)),
@@ -127,7 +128,7 @@ impl Holds {
         }
     }
 
-    /// An id has that producer now: what is held of the id is held of the producer.
+    /// Extends the holds on a transactional ID to its producer ID `pid`.
     fn learn(&self, transactional_id: &str, pid: ProducerId) {
         let mut rules = self.rules.lock();
         for rule in rules.by_number.values_mut() {
@@ -137,7 +138,7 @@ impl Holds {
         }
     }
 
-    /// The hold that an order of a producer meets; it is counted if `count`.
+    /// The first hold that applies to `pid`. With `count`, increments its counter.
     fn meets(&self, pid: ProducerId, count: bool) -> Option<u64> {
         let mut rules = self.rules.lock();
         let rule = rules.by_number.values_mut().find(|rule| rule.holds(pid))?;
@@ -145,7 +146,7 @@ impl Holds {
         Some(rule.hold.number)
     }
 
-    /// Waits until nothing holds the orders of a producer.
+    /// Waits until no hold applies to `pid`, or fails after [`WAIT`].
     async fn pass(&self, pid: ProducerId) -> Result<(), PortError> {
         if self.meets(pid, true).is_none() {
             return Ok(());
@@ -154,7 +155,7 @@ impl Holds {
         let late = self.env.clock.sleep(WAIT);
         let free = async {
             while self.meets(pid, false).is_some() {
-                // The sender is in `self`.
+                // Cannot fail: `self` owns the sender.
                 released.changed().await.unwrap_or_default();
             }
         };
@@ -166,7 +167,7 @@ impl Holds {
     }
 }
 
-/// A port, behind the holds.
+/// A port that is subject to holds.
 #[derive(Debug)]
 struct Held<P: ?Sized>(Arc<Holds>, Arc<P>);
 
@@ -204,7 +205,7 @@ impl MarkerQueue for Held<dyn MarkerQueue> {
 
 impl HistorySink for Held<dyn HistorySink> {
     fn record(&self, slot: u32, transactional_id: &str, transition: &Transition) {
-        // Before the transition is carried out.
+        // This runs before the transition's effects, so the hold applies to them.
         self.0.learn(transactional_id, transition.pid);
         self.1.record(slot, transactional_id, transition);
     }

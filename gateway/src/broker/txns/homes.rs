@@ -1,4 +1,4 @@
-//! Who has a partition or a group, from the node's view.
+//! Finds the broker that owns a partition or group, from this node's view of the cluster.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use coordinator::service::txns::Homes;
 use store_adapter::ids::BrokerId;
 use uuid::Uuid;
 
-/// What the assignment says. Only a tombstone says that a topic is gone.
+/// Looks up owners in the assignment. A topic counts as deleted only if it has a tombstone.
 #[derive(Debug, Clone)]
 pub struct NodeHomes(pub ClusterNode);
 
@@ -21,12 +21,12 @@ impl NodeHomes {
         }
     }
 
-    /// Whether only a tombstone is left of a topic.
+    /// Whether the topic has a tombstone.
     pub fn is_deleted(&self, topic: Uuid) -> bool {
         self.0.view().topics.is_deleted(topic)
     }
 
-    /// This broker's number.
+    /// This broker's ID.
     pub fn broker(&self) -> BrokerId {
         self.0.broker()
     }
@@ -57,7 +57,7 @@ impl Homes for NodeHomes {
     }
 }
 
-/// The name of a topic by its id; without one, its own.
+/// The name of a known topic, looked up by `id` if given and otherwise by name.
 fn name_of(view: &ClusterView, topic: &str, id: Option<Uuid>) -> Option<Arc<str>> {
     let known = match id {
         Some(id) => view.topics.by_id(id),

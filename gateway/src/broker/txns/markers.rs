@@ -1,4 +1,4 @@
-//! Markers into the partitions that this broker leads.
+//! Writes transaction markers to the partitions that this broker leads.
 
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -10,14 +10,14 @@ use uuid::Uuid;
 use crate::broker::Broker;
 use crate::partition::{AppendError, Marker, Partition};
 
-/// The partitions of the broker that is coming up: its ports are made before it is.
+/// The marker sink for local partitions. It is created before the broker, and bound to it later.
 #[derive(Debug, Default)]
 pub struct LocalMarkers {
     broker: OnceLock<Weak<Broker>>,
 }
 
 impl LocalMarkers {
-    /// From now on markers go to this broker's partitions.
+    /// Directs markers to this broker's partitions. Call it once.
     pub fn bind(&self, broker: &Arc<Broker>) {
         let bound = self.broker.set(Arc::downgrade(broker));
         debug_assert!(
@@ -31,13 +31,14 @@ impl LocalMarkers {
         broker.ok_or_else(|| PortError("the broker is starting up or shutting down".to_owned()))
     }
 
-    /// Writes a marker to partitions that this broker leads; durable in all of them when it
-    /// returns. A partition that refuses it for good, because a newer session has written there
-    /// without asking its coordinator, is left to that one, as Kafka does: what is open there
-    /// then hangs, is shown so, and an administrator may end it.
+    /// Writes a marker to partitions that this broker leads, and waits until it is durable.
+    ///
+    /// A partition rejects the marker permanently if it has seen a newer epoch, for example from an
+    /// unverified write. As in Kafka, that partition is skipped: a transaction open there is
+    /// reported as hanging, and an administrator can abort it.
     ///
     /// # Errors
-    /// If it is not, or may not be, in one of them.
+    /// If the marker is not, or may not be, durable in any other partition.
     pub(crate) async fn write_to(
         &self,
         partitions: &TopicPartitions,
@@ -49,14 +50,14 @@ impl LocalMarkers {
         for (topic, partitions) in partitions {
             let id = ids.get(topic).copied();
             for index in partitions {
-                // One that can't be served holds no other up.
+                // A missing partition must not block the markers of the others.
                 match find(&broker, topic, id, *index) {
                     Ok(partition) => led.push(partition),
                     Err(error) => outcome = Err(error),
                 }
             }
         }
-        // All are queued before the first is awaited: they share commits.
+        // Queue all markers before awaiting any, so that they share group commits.
         let ordered = led.into_iter().map(|partition| {
             let ticket = partition.append_marker(marker);
             (partition, ticket)
@@ -100,7 +101,7 @@ impl MarkerSink for LocalMarkers {
     }
 }
 
-/// A partition of a topic, by id where it is known: another topic of that name is not meant.
+/// Finds a partition, by topic ID if known, so that a recreated topic does not match.
 fn find(
     broker: &Broker,
     topic: &str,

@@ -1,5 +1,5 @@
-//! What carries out the decisions of the transaction coordinator on this broker: markers into the
-//! partitions it leads, decisions of staged offsets, fences, the queues of other brokers, history.
+//! Applies the transaction coordinator's decisions on this broker: markers, staged offsets, fences,
+//! marker queues between brokers, and history.
 
 pub(crate) mod activity;
 pub(crate) mod hints;
@@ -24,7 +24,7 @@ pub use self::passes::start_passes;
 pub use self::queue::QueuePasses;
 pub(crate) use self::verify::{Candidate, Looked, Question, Unverified, Verification, look};
 
-/// The ports of a broker.
+/// Builds the interfaces through which the transaction coordinator acts on this broker.
 pub fn ports(
     ids: Arc<ProducerIds>,
     fences: Fences,

@@ -1,9 +1,9 @@
-//! What is done of transactions without a client, by the clock: timing out, finishing what is
-//! decided, forgetting, writing what could be derived, reading the fences and queues of other
-//! brokers.
+//! Periodic transaction tasks, or *passes*. They abort timed-out transactions, complete prepared
+//! ones, expire transactional IDs, save derived state, and poll other brokers' fences and marker
+//! queues.
 //!
-//! Every pass may run at any moment and beside every request: what it does is decided by the
-//! coordinator again. The first look at what was left decided comes as soon as a slot is read.
+//! A pass may run concurrently with any request, because the coordinator rechecks each action.
+//! Prepared transactions are first reconciled as soon as their slot is loaded.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -21,26 +21,26 @@ use super::QueuePasses;
 use crate::broker::Broker;
 use crate::broker::link::message::Hint;
 
-/// Ids that one pass works on at a time.
+/// Transactional IDs that one pass processes concurrently.
 const AT_ONCE: usize = 64;
-/// How long a pass waits for the ids that it works on.
+/// If no ID finishes for this long, the pass leaves the running ones in the background.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// Half of the first wait for what could not be finished: each is twice as long as the one before.
+/// Base of the reconcile backoff, which doubles before each wait, including the first.
 const AGAIN: Duration = Duration::from_millis(25);
-/// The longest between two looks at slots that are still being read.
+/// Maximum reconcile backoff while slots are loading.
 const LOADING_MAX: Duration = Duration::from_millis(400);
 
-/// Between two tests of the connections to other brokers.
+/// Interval between pings to other brokers.
 const PING: Duration = Duration::from_secs(2);
 
 const FENCES: &str = "fences";
 const MARKERS: &str = "markers";
 const CONFIRMATIONS: &str = "confirmations";
 
-/// Ids that a pass works on, some of them since an earlier turn.
+/// IDs that a pass is processing, including those still running from an earlier run.
 type Busy = Arc<Mutex<BTreeSet<Arc<str>>>>;
 
-/// Starts the passes of a broker; they end when it stops. Each waits for what is its own only.
+/// Starts the passes, which end at shutdown. Each has its own task, so none blocks another.
 pub fn start_passes(broker: &Arc<Broker>, queues: QueuePasses) {
     let (config, wakes) = (broker.config(), broker.wakes());
     for kind in [FENCES, MARKERS, CONFIRMATIONS] {
@@ -77,18 +77,18 @@ pub fn start_passes(broker: &Arc<Broker>, queues: QueuePasses) {
     drop(spawn(broker, "txn-reconcile", work));
 }
 
-/// Finishes what is decided: at once when the broker starts, since nobody else goes on with it, and
-/// then again soon as long as something could not be finished.
+/// Completes prepared transactions: immediately at startup, since no client may retry them, and
+/// then with backoff while any remain.
 async fn reconciles(broker: Weak<Broker>, interval: Duration, queues: QueuePasses) {
     let (mut loading, mut pause) = (true, AGAIN);
     let (mut next_sweep, busy) = (None, Busy::default());
     while let Some(broker) = broker.upgrade() {
         let clock = broker.env().clock.clone();
-        // Looked at before: a slot that is read meanwhile has another look.
+        // Check before the pass, so that a slot that loads during it gets another pass.
         loading = loading && is_loading(&broker);
         reconcile(&broker, &busy).await;
         let now = clock.monotonic();
-        // Not with the first look: what was confirmed before the start is taken first.
+        // Delay the first sweep, so that acknowledgments from before startup are processed first.
         if !loading && now >= *next_sweep.get_or_insert(now + interval) {
             next_sweep = Some(now + interval);
             if let Err(error) = queues.queues.sweep(broker.txns()).await {
@@ -107,19 +107,19 @@ async fn reconciles(broker: Weak<Broker>, interval: Duration, queues: QueuePasse
         tokio::select! {
             biased;
             () = reread => {}
-            // A slot may have been gained.
+            // This broker may have gained a slot.
             () = wake.notified() => loading = true,
             () = clock.sleep(wait) => {}
         }
     }
 }
 
-/// Whether a transactional id or a group can't be answered for yet.
+/// Whether any transaction slot or group slot is loading.
 fn is_loading(broker: &Broker) -> bool {
     broker.txns().slots_loading() > 0 || broker.offsets().slots_loading() > 0
 }
 
-/// Runs a task until it ends or the broker stops; what is returned is that it has.
+/// Spawns a task that is canceled at shutdown. The returned future completes when the task ends.
 pub(crate) fn spawn(
     broker: &Arc<Broker>,
     name: &str,
@@ -173,13 +173,13 @@ async fn ping(broker: Arc<Broker>) {
     }
 }
 
-/// Aborts what is open for longer than its timeout.
+/// Aborts transactions that have exceeded their timeout.
 async fn reap(broker: Arc<Broker>, busy: Busy) {
     let overdue = broker.txns().overdue(broker.env().clock.wall_ms());
     each(&broker, &busy, overdue, |txns, id| async move {
         match txns.reap(&id).await {
             Ok(true) => tracing::info!(%id, "aborted a timed-out transaction"),
-            // Its client has ended it.
+            // Its client ended it first.
             Ok(false) => {}
             Err(error) => {
                 tracing::warn!(%id, %error, "failed to abort a timed-out transaction; retrying");
@@ -189,7 +189,7 @@ async fn reap(broker: Arc<Broker>, busy: Busy) {
     .await;
 }
 
-/// Finishes what is decided, and writes what is complete.
+/// Completes prepared transactions, and flushes the completed states to their slot files.
 async fn reconcile(broker: &Arc<Broker>, busy: &Busy) {
     let txns = broker.txns();
     each(broker, busy, txns.unfinished(), |txns, id| async move {
@@ -201,7 +201,7 @@ async fn reconcile(broker: &Arc<Broker>, busy: &Busy) {
     txns.flush();
 }
 
-/// Forgets ids that nobody uses.
+/// Removes expired transactional IDs.
 async fn expire(broker: Arc<Broker>, busy: Busy) {
     let expired = broker.txns().expired(broker.env().clock.wall_ms());
     each(&broker, &busy, expired, |txns, id| async move {
@@ -212,7 +212,7 @@ async fn expire(broker: Arc<Broker>, busy: Busy) {
     .await;
 }
 
-/// Looks at what other brokers have fenced.
+/// Polls for producer epochs that other brokers have fenced.
 async fn fences(broker: Arc<Broker>) {
     let uses = Arc::new(broker.txns().clone());
     match broker.fences().poll(uses).await {
@@ -221,7 +221,7 @@ async fn fences(broker: Arc<Broker>) {
     }
 }
 
-/// Looks at what other brokers have done of what they were given.
+/// Polls for acknowledgments of the markers queued for other brokers.
 async fn settle(broker: Arc<Broker>, queues: QueuePasses, busy: Busy) {
     each(&broker, &busy, broker.txns().owed(), |txns, id| {
         let (queues, homes) = (queues.queues.clone(), queues.homes.clone());
@@ -235,8 +235,8 @@ async fn settle(broker: Arc<Broker>, queues: QueuePasses, busy: Busy) {
     note_poll(&broker, CONFIRMATIONS);
 }
 
-/// Looks at what other brokers have given to this one. Each producer's is carried out by a task of
-/// its own: a partition that does not answer holds nobody else's up.
+/// Polls for markers that other brokers queued for this one. Each producer gets its own task, so a
+/// stalled partition does not block other producers.
 async fn receive(broker: Arc<Broker>, queues: QueuePasses) {
     let (link, again) = (
         broker.cluster_link().cloned(),
@@ -261,8 +261,8 @@ async fn receive(broker: Arc<Broker>, queues: QueuePasses) {
     }
 }
 
-/// Works on many ids, some at a time. One that takes long goes on by itself: it holds no other up,
-/// and is left out until it is done.
+/// Runs `work` for each ID, with bounded concurrency. A slow ID continues in the background, and
+/// later runs skip it until it finishes.
 async fn each<F>(
     broker: &Arc<Broker>,
     busy: &Busy,

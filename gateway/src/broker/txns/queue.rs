@@ -1,4 +1,4 @@
-//! What other brokers have queued for this one. A lone broker has nothing in its queue.
+//! Applies the markers and offset decisions that other brokers queued for this one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,39 +15,40 @@ use store_adapter::runtime::BoxFuture;
 use super::{LocalMarkers, NodeHomes};
 use crate::partition::Marker;
 
-/// Producers whose entries are carried out at a time.
+/// Maximum producers whose entries are applied concurrently.
 const RECEIVED_MAX: usize = 4096;
 
-/// What the passes over queues work with.
+/// The state of the passes that poll marker queues.
 #[derive(Debug, Clone)]
 pub struct QueuePasses {
-    /// The files.
+    /// The queue files.
     pub queues: MarkerQueues,
-    /// Who leads what.
+    /// Finds the owners of partitions and groups.
     pub homes: Arc<NodeHomes>,
-    /// Partitions of this broker.
+    /// Writes markers to local partitions.
     pub markers: Arc<LocalMarkers>,
-    /// Groups of this broker.
+    /// Offsets of local groups.
     pub offsets: Offsets,
-    /// Producers whose entries are being carried out.
+    /// Producers whose entries are being applied.
     pub busy: Arc<Mutex<BTreeSet<ProducerId>>>,
 }
 
-/// What of an entry is for this broker.
+/// The part of a queue entry that this broker owns.
 #[derive(Debug, Default)]
 struct Share {
     partitions: TopicPartitions,
     ids: TopicIds,
     groups: Groups,
-    /// Some of it is for another broker, or has no home now.
+    /// Whether another part belongs to another broker, or has no known owner.
     rest: bool,
 }
 
 impl QueuePasses {
-    /// What carries out what is in the own queue: what this broker leads of it, of each producer
-    /// one entry after the other. An entry of which nothing is left is said to be done; of others
-    /// its owner makes new ones. Producers whose entries are still being carried out since an
-    /// earlier look are left out.
+    /// Reads this broker's queue, and returns one future per producer that applies its entries in
+    /// order. Producers still busy from an earlier poll are skipped.
+    ///
+    /// An entry is acknowledged only if it was applied in full. Otherwise its coordinator queues
+    /// the remainder for the new owners.
     ///
     /// # Errors
     /// If the queue can't be read.
@@ -55,7 +56,8 @@ impl QueuePasses {
         self.receive_then(|_| {}).await
     }
 
-    /// The same; `done` is called with the transactional id of a producer whose entries are done.
+    /// Like [`Self::receive`], and calls `done` with each transactional ID that had an entry
+    /// acknowledged.
     pub(super) async fn receive_then(
         &self,
         done: impl FnOnce(&str) + Clone + Send + 'static,
@@ -124,7 +126,7 @@ impl QueuePasses {
         if let Some(txn_seq) = file.txn_seq
             && !share.groups.is_empty()
         {
-            // Behind the markers: offsets show when the records do.
+            // After the markers, so that offsets never become visible before the records.
             let end = TxnEnd {
                 producer_id: one.pid,
                 number: TxnNumber {
@@ -150,7 +152,7 @@ impl QueuePasses {
                         known.insert(*partition);
                         share.ids.extend(id.map(|id| (topic.clone(), id)));
                     }
-                    // The tombstone is the proof.
+                    // A deleted topic needs no marker.
                     Home::Deleted => {}
                     Home::Broker(_) | Home::Unknown => share.rest = true,
                 }

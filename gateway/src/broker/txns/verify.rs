@@ -1,6 +1,6 @@
-//! The first batch of a transaction on a partition (KIP-890): before it opens the transaction the
-//! coordinator is asked, with no lock held. Below Produce v12 whether the partition is in the
-//! transaction; from v12 on it is added.
+//! Verifies a transaction's first batch on a partition with the coordinator, holding no lock
+//! (KIP-890, `INV-T3`). Before Produce v12, the coordinator checks that the partition is in the
+//! transaction. From v12 on, it adds the partition.
 //!
 //! A batch that matches an aborted one is verified too: it is a duplicate only if no later
 //! transaction includes the partition.
@@ -22,19 +22,19 @@ use crate::protocol::api::RequestContext;
 /// First version of Produce whose batches add their partitions themselves (TV2).
 const IMPLICIT_FROM: i16 = 12;
 
-/// Why a first batch is not taken.
+/// Why verification failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Unverified {
     /// Its partition is not in the open transaction.
     NotInTxn,
-    /// The coordinator refused.
+    /// The coordinator returned an error.
     Refused(TxnError),
-    /// The coordinator did not answer in time.
+    /// The coordinator did not respond in time.
     Late,
 }
 
 impl Unverified {
-    /// Whether the client sends the batch again.
+    /// Whether the error is retriable.
     fn comes_again(self) -> bool {
         match self {
             Self::Late => true,
@@ -57,21 +57,22 @@ pub(crate) struct Candidate {
     pub(crate) header: BatchHeader,
 }
 
-/// What is known of one candidate.
+/// The result of verifying one batch.
 #[derive(Debug)]
 pub(crate) enum Verification {
-    /// Nobody had to be asked: it goes on in an open transaction, or opens none.
+    /// The batch continues an open transaction, or opens none.
     NotNeeded,
-    /// Nobody is asked, by configuration.
+    /// Verification is disabled.
     Off,
-    /// The coordinator knows of it, or it matches an aborted batch and the guard has the verdict.
+    /// The coordinator approved the batch, or it matches an aborted batch and the guard holds the
+    /// result.
     Passed(Guard),
-    /// It is refused.
+    /// The batch is rejected.
     Failed(Unverified),
 }
 
 impl Verification {
-    /// By what right the batch is appended.
+    /// The batch's permission to open a transaction on append.
     pub(crate) fn opening(&self) -> Result<Opening<'_>, Unverified> {
         match self {
             Self::NotNeeded => Ok(Opening::None),
@@ -82,15 +83,15 @@ impl Verification {
     }
 }
 
-/// What is known of the transactional batches of one request, in their order.
+/// The result of the local check of one request's transactional batches.
 pub(crate) enum Looked {
-    /// Everything.
+    /// No coordinator request is needed. Holds one result per batch, in order.
     Known(Vec<Verification>),
-    /// What their coordinator has to be asked.
+    /// The coordinator must be queried.
     Asks(Question),
 }
 
-/// What is to be asked of a coordinator. The guards stand already.
+/// A pending verification request. Its guards are already registered.
 pub(crate) struct Question {
     candidates: Vec<Candidate>,
     guards: Vec<Option<Guard>>,
@@ -99,7 +100,8 @@ pub(crate) struct Question {
     implicit: bool,
 }
 
-/// Looks at the transactional batches of one request, all of one producer and session.
+/// Registers guards for one request's transactional batches, and determines which need the
+/// coordinator. All batches must have the same producer ID and epoch.
 pub(crate) fn look(broker: &Broker, version: i16, candidates: Vec<Candidate>) -> Looked {
     let implicit = version >= IMPLICIT_FROM;
     let off = !implicit && !broker.config().txn_partition_verification;
@@ -138,8 +140,8 @@ pub(crate) fn look(broker: &Broker, version: i16, candidates: Vec<Candidate>) ->
     })
 }
 
-/// From v12 on, a batch joins the current transaction by itself. If it matches an aborted batch,
-/// asking would only begin a transaction for what may be a late copy.
+/// From v12 on, verification adds the partition to the transaction. For a batch that matches an
+/// aborted one, that could begin a transaction for a delayed duplicate.
 fn needs_coordinator(guard: &Guard, implicit: bool) -> bool {
     !(implicit && guard.matches_aborted())
 }
@@ -149,7 +151,7 @@ fn unasked(guard: Option<Guard>) -> Verification {
 }
 
 impl Question {
-    /// Asks, for at most [`GATE_WAIT_MS`], or [`PEER_WAIT`] if another broker is the coordinator.
+    /// Queries the coordinator. Waits at most [`GATE_WAIT_MS`], or [`PEER_WAIT`] if it is remote.
     pub(crate) async fn ask(
         self,
         broker: &Broker,
@@ -188,7 +190,7 @@ impl Question {
         outcomes.collect()
     }
 
-    /// The transaction, and which of the partitions are not in it.
+    /// Returns the transaction's sequence number and the partitions that are not in it.
     async fn verified(
         &self,
         broker: &Broker,
@@ -205,7 +207,7 @@ impl Question {
         let added = coordinators.add_partitions(id, session, &self.asked, Some(&client));
         let (txn_seq, missing) = match added.await? {
             Added::InTxn(txn_seq) => (txn_seq, TopicPartitions::new()),
-            // Then none of the others is added either.
+            // If one partition is missing, none is added.
             Added::Missing(_) => (0, partitions_of(self.asked.iter())),
         };
         Ok(Verified { txn_seq, missing })
@@ -223,8 +225,8 @@ impl Candidate {
     }
 }
 
-/// At most `patience`. What was begun goes on: a partition that is added too late is in the
-/// transaction without a record.
+/// Waits at most `patience`. A timeout does not cancel the coordinator's work: a partition that is
+/// added late is in the transaction without any records.
 async fn within(
     broker: &Broker,
     patience: Duration,
@@ -238,7 +240,7 @@ async fn within(
     }
 }
 
-/// Who asks, as inspection shows it.
+/// The client's identity, as the admin API shows it.
 fn client(context: &RequestContext) -> Client {
     let id = context.client_id.as_ref().map_or("", |id| id.as_str());
     let address = context.connection.peer.map(|peer| peer.to_string());
