@@ -1,4 +1,4 @@
-//! The `uniform` and `range` assignors. They know members by their place in a list.
+//! The `uniform` and `range` assignors. They identify members by index.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -40,7 +40,7 @@ impl Assignor {
 /// A topic id and its partition count.
 type Topic = (Uuid, u32);
 
-/// The members of a group and what they want.
+/// An assignor's input: the members and their subscriptions.
 #[derive(Debug, Default)]
 pub(super) struct Input<'a> {
     /// The present target of each member.
@@ -56,12 +56,12 @@ struct Pool<'a> {
     /// Its members, by subscription.
     members: Vec<&'a [usize]>,
     topics: Vec<Topic>,
-    /// What each member has of it. The last of a list is the first to move.
+    /// Each member's partitions from this pool. The last in a list is the first to move.
     shares: BTreeMap<usize, Vec<Partition>>,
 }
 
 impl<'a> Input<'a> {
-    /// Adds a subscription, and returns its place.
+    /// Adds a subscription, and returns its index.
     pub(super) fn subscription(&mut self, topics: impl Iterator<Item = Topic>) -> usize {
         let place = self.members.len();
         self.members.push(Vec::new());
@@ -108,7 +108,7 @@ fn uniform(pools: &mut [Pool<'_>], before: &[&Partitions]) {
     let owners = owners.flat_map(|(member, target)| target.iter().map(move |it| (*it, member)));
     let owners: BTreeMap<Partition, usize> = owners.collect();
     let mut loads = vec![0; before.len()];
-    // Those with the fewest subscribers have the least choice.
+    // Assign the pools with the fewest subscribers first, because they have the least choice.
     pools.sort_by_cached_key(|it| it.members.iter().map(|it| it.len()).sum::<usize>());
     let free: Vec<_> = pools
         .iter_mut()
@@ -142,7 +142,7 @@ impl Pool<'_> {
         members
     }
 
-    /// Earlier members take the remainder.
+    /// Range assignment. Earlier members take the remainder.
     fn split(&mut self) {
         let members = self.sorted_subscribers();
         for (topic, count) in &self.topics {
@@ -156,7 +156,7 @@ impl Pool<'_> {
         }
     }
 
-    /// Leaves subscribers what they have. Returns the other partitions.
+    /// Leaves each partition with its owner, if still subscribed. Returns the other partitions.
     fn keep(&mut self, owners: &BTreeMap<Partition, usize>, loads: &mut [usize]) -> Vec<Partition> {
         let (members, mut free) = (self.sorted_subscribers(), Vec::new());
         for (topic, count) in &self.topics {
@@ -173,7 +173,7 @@ impl Pool<'_> {
                 }
             }
         }
-        // So that a member gives up some of each topic.
+        // Interleave topics, so that a member gives up some partitions of each.
         for share in self.shares.values_mut() {
             share.sort_by_key(|(_, number)| *number);
         }

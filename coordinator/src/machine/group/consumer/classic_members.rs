@@ -15,7 +15,7 @@ use crate::machine::group::classic::{
 use crate::machine::group::subscription::{self, ByTopic};
 
 impl ConsumerGroup {
-    /// `unique` gives a member id that nobody ever had.
+    /// Handles JoinGroup. `unique` generates a new member ID.
     pub(crate) fn classic_join(
         &mut self,
         join: &Join,
@@ -89,13 +89,13 @@ impl ConsumerGroup {
         };
         self.update(old.as_deref(), member, (0, None), turn)?;
         let member = self.reconcile(id, 0, Some(&owned))?;
-        // Now it has that long for its SyncGroup.
+        // The member now has a full rebalance timeout to send SyncGroup.
         self.stop_rebalance_timeout(id);
         self.start_rebalance_timeout(&member, turn);
         Ok(member)
     }
 
-    /// The first of some protocols that every classic member supports.
+    /// The first protocol in `among` that every classic member supports.
     pub(super) fn common_protocol<'a>(&self, among: &'a [Protocol]) -> Option<&'a Arc<str>> {
         let members = self.roster.members.values().filter(|it| it.is_classic());
         let supports =
@@ -114,7 +114,7 @@ impl ConsumerGroup {
         {
             return Err(GroupError::InconsistentGroupProtocol);
         }
-        // One that has partitions to give up must hear which.
+        // A member that is revoking must get its assignment, to learn which partitions to revoke.
         if member.epoch < self.roster.assignment_epoch && member.revoking.is_empty() {
             self.start_rebalance_timeout(&member, turn);
             return Err(GroupError::RebalanceInProgress);
@@ -183,8 +183,8 @@ impl ConsumerGroup {
 }
 
 impl ClassicMember {
-    /// A member with what the metadata says, and the partitions that it owns. `None` if the
-    /// metadata is no consumer's subscription.
+    /// Builds a member and its owned partitions from the protocol metadata. Returns `None` if the
+    /// metadata is not a consumer subscription.
     pub(super) fn into_member(self, turn: &Turn<'_>) -> Option<(Member, Partitions)> {
         let subscribed = subscription::subscribed(&self.protocols.first()?.metadata)?;
         let names = subscribed.topics.into_iter().map(Arc::from).collect();
@@ -208,7 +208,7 @@ impl Member {
     }
 }
 
-/// Those of some partitions that exist.
+/// Converts topic names to IDs, dropping partitions that do not exist.
 pub(super) fn existing(named: ByTopic, turn: &Turn<'_>) -> Partitions {
     let topics = named.into_iter().filter_map(|(name, numbers)| {
         let (id, count) = turn.topics.find(&name)?;

@@ -1,4 +1,4 @@
-//! Who may commit and fetch offsets.
+//! Validates the member and its epoch in offset commits and fetches.
 
 use super::{ConsumerError, ConsumerGroup, Member};
 use crate::machine::group::GroupError;
@@ -6,7 +6,7 @@ use crate::machine::group::classic::Caller;
 use crate::machine::group::offsets::NewOffset;
 
 impl ConsumerGroup {
-    /// OffsetCommit. `has_epoch` says whether its version carries a member epoch.
+    /// Validates an OffsetCommit. `has_epoch` is true if its version carries a member epoch.
     pub(crate) fn check_commit(
         &self,
         (member_id, epoch): (&str, i32),
@@ -20,8 +20,8 @@ impl ConsumerGroup {
         if !has_epoch && !member.is_classic() {
             return Err(ConsumerError::CommitWithoutEpoch);
         }
-        // A heartbeat can overtake a commit, so an older epoch is good for the partitions that the
-        // member has had ever since (KIP-1251).
+        // A heartbeat can overtake a commit, so an older epoch is valid for the partitions that the
+        // member has held since that epoch (KIP-1251).
         let has_kept = |it: &NewOffset| {
             let since = member.holds_since(&(it.topic_id, it.partition));
             since.is_some_and(|since| since <= epoch)

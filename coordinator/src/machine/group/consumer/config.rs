@@ -9,7 +9,7 @@ use super::Assignor;
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct ConsumerConfig {
-    /// What a group has unless its own configs say otherwise.
+    /// The default timing, which group configs can override.
     pub timing: Timing,
     /// The values that a group may set, in the order of [`Timing::CONFIGS`].
     pub bounds: [RangeInclusive<u32>; 3],
@@ -41,8 +41,7 @@ impl Default for ConsumerConfig {
 }
 
 impl ConsumerConfig {
-    /// The timing of a group with these configs. A value that was stored under other bounds is
-    /// brought within the present ones.
+    /// The timing of a group with these configs. Stored values are clamped to the current bounds.
     pub fn timing_of(&self, configs: &BTreeMap<String, String>) -> Timing {
         let mut values = self.timing.values();
         for ((value, name), bounds) in values.iter_mut().zip(Timing::CONFIGS).zip(&self.bounds) {
@@ -65,7 +64,7 @@ pub struct Timing {
     pub session_timeout_ms: u32,
     /// How often members send heartbeats.
     pub heartbeat_interval_ms: u32,
-    /// The least time between two computations of the target.
+    /// The minimum time between two computations of the target assignment.
     pub assignment_interval_ms: u32,
 }
 

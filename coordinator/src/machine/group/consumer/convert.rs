@@ -1,4 +1,4 @@
-//! A running group changes its type.
+//! Online migration between classic groups and consumer groups.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use crate::machine::group::classic::{ClassicGroup, Generation, StoredMember};
 use crate::machine::group::subscription;
 
 impl ConsumerGroup {
-    /// The consumer group that continues a classic one. Its generation becomes every epoch.
+    /// Upgrades a classic group. Its generation becomes the group, assignment and member epochs.
     pub(crate) fn upgraded(from: &ClassicGroup, turn: &Turn<'_>) -> Result<Self, ConsumerError> {
         let reject = ConsumerError::Classic;
         let mut group = Self::new(turn.now);
@@ -48,7 +48,7 @@ impl ConsumerGroup {
                 ..member
             });
         }
-        // During a cooperative rebalance, a member still has partitions that nobody is assigned.
+        // During a cooperative rebalance, a member may still own partitions that are unassigned.
         for (place, partitions) in claims.into_iter().chain(owned) {
             for partition in partitions.into_iter().filter(|it| group.held.insert(*it)) {
                 members[place].target.insert(partition);
@@ -65,7 +65,7 @@ impl ConsumerGroup {
         Ok(group)
     }
 
-    /// The generation that a classic group continues with, once only classic members are left.
+    /// The generation for a downgrade to a classic group, once only classic members are left.
     pub(crate) fn downgraded(&self, max_size: usize, turn: &Turn<'_>) -> Option<Generation> {
         let members = &self.roster.members;
         if !turn.config.may_downgrade

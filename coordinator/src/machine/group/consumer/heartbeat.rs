@@ -1,4 +1,4 @@
-//! ConsumerGroupHeartbeat: who is calling, and what the request changes.
+//! ConsumerGroupHeartbeat: identifies the member and applies the request's changes.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use super::{
 use crate::machine::group::GroupError;
 use crate::machine::group::classic::{Caller, Fact, MemberId};
 
-/// The heartbeat interval of a member that waits for a target, or for partitions of others.
+/// The heartbeat interval of a member that waits for a target, or for others to revoke partitions.
 const WAITING_INTERVAL_MS: u32 = 500;
 /// While topics keep changing, a regex is resolved at most this often.
 const RESOLVE_INTERVAL_MS: u64 = 1000;
@@ -22,7 +22,7 @@ impl Heartbeat {
         }
     }
 
-    /// Whether it repeats everything, as clients do after an error or a lost response.
+    /// Whether the request has all its fields set, as after an error or a lost response.
     fn is_full(&self) -> bool {
         let subscribes = self.names.is_some() || self.regex.is_some();
         subscribes && self.rebalance_timeout_ms.is_some() && self.owned.is_some()
@@ -54,10 +54,10 @@ impl Heartbeat {
 }
 
 impl ConsumerGroup {
-    /// A member joins, stays or leaves.
+    /// Handles a heartbeat, with which a member joins, stays or leaves.
     ///
     /// # Errors
-    /// Kafka's reasons in Kafka's order, then [`ConsumerError::Unresolved`].
+    /// Kafka's errors in Kafka's order, then [`ConsumerError::Unresolved`].
     pub fn heartbeat(
         &mut self,
         request: &Heartbeat,
@@ -150,7 +150,7 @@ impl ConsumerGroup {
         Ok(Some(member.clone()))
     }
 
-    /// The member whose place a joining one takes: by instance id, or else by member id.
+    /// The member that a joining one replaces, found by instance ID or else by member ID.
     pub(super) fn predecessor(
         &self,
         caller: Caller<'_>,
@@ -162,7 +162,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// The new resolution of the member's regex, if the request brings one.
+    /// The new resolution of the member's regex, if the request carries one.
     fn resolution<'a>(
         &self,
         member: &Member,
@@ -184,8 +184,7 @@ impl ConsumerGroup {
         Ok(brought)
     }
 
-    /// Takes over what a member says about itself in a request with `epoch`, and brings the targets
-    /// up to date.
+    /// Stores a member's fields from a request with `epoch`, and updates the target assignment.
     pub(super) fn update(
         &mut self,
         old: Option<&Member>,

@@ -2,9 +2,9 @@
 //! towards its target by its own heartbeats.
 //!
 //! A change of members, subscriptions or topics raises the *group epoch*. The next heartbeat
-//! computes a target for every member, as of the *assignment epoch*. A member first gives up what
-//! is not in its target. Only then does its *member epoch* advance, and it receives the partitions
-//! that no other member holds.
+//! computes a target assignment for every member, as of the *assignment epoch*. A member first
+//! revokes the partitions outside its target. Only then does its *member epoch* advance, and it
+//! receives the target partitions that no other member holds.
 //!
 //! Everything that must survive a restart is in the [`Roster`]. It is copied on write, so an
 //! unchanged `Arc` means that there is nothing to store.
@@ -38,9 +38,9 @@ use super::classic::{Caller, Fact, MemberId};
 use super::timers::Timers;
 use super::{GroupError, Now};
 
-/// The most bytes that the members, subscriptions and resolved regexes of a group take in its file.
+/// Maximum bytes of a group's members, subscriptions and resolved regexes in its file.
 const BYTES_MAX: usize = 16 << 20;
-/// The memory for one partition: in a target, in an assignment, and among those that are held.
+/// The memory per partition, counting its entries in a target, an assignment and `held`.
 const PARTITION_BYTES: usize = 128;
 
 /// Why a member would be removed.
@@ -50,7 +50,7 @@ enum Timeout {
     Rebalance,
 }
 
-/// A group.
+/// The membership of one consumer group.
 #[derive(Debug, Clone)]
 pub struct ConsumerGroup {
     roster: Arc<Roster>,
@@ -64,7 +64,7 @@ pub struct ConsumerGroup {
     /// The revision that each regex was resolved against, and when.
     resolved: BTreeMap<Arc<str>, (Revision, u64)>,
     // The rest is derived from the roster.
-    /// What some member is assigned or is revoking.
+    /// The partitions that any member is assigned or is still revoking.
     held: Partitions,
     by_instance: BTreeMap<Arc<str>, Arc<str>>,
     /// Equal subscriptions are shared. This counts the members of each.
@@ -91,7 +91,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Continues a stored group. Every timeout starts again.
+    /// Restores a stored group, and restarts every timeout.
     pub(crate) fn restore(roster: Arc<Roster>, emptied_ms: Option<i64>, turn: &Turn<'_>) -> Self {
         let mut group = Self::new(turn.now);
         group.emptied_ms = emptied_ms.unwrap_or(turn.now.wall_ms);
@@ -113,12 +113,12 @@ impl ConsumerGroup {
         &self.roster
     }
 
-    /// Since when there are no members, in ms since the Unix epoch.
+    /// When the group became empty, in ms since the Unix epoch. `None` if it has members.
     pub(crate) fn empty_since(&self) -> Option<i64> {
         self.roster.members.is_empty().then_some(self.emptied_ms)
     }
 
-    /// Roughly what the group takes in memory.
+    /// The approximate memory that the group uses, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes + self.held.len() * PARTITION_BYTES
     }
@@ -133,7 +133,7 @@ impl ConsumerGroup {
         self.timers.next()
     }
 
-    /// Removes the members whose time is up.
+    /// Removes the members whose session or rebalance timeout has expired.
     pub(crate) fn on_deadline(&mut self, turn: &mut Turn<'_>) {
         while let Some((timeout, id)) = self.timers.pop_due(turn.now.mono_ms) {
             let reason = match timeout {
@@ -172,7 +172,7 @@ impl ConsumerGroup {
         self.emptied_ms = turn.now.wall_ms;
     }
 
-    /// Puts a member in the place of the one with the id `old`, if there is one.
+    /// Inserts a member, replacing the one with the ID `old` if it exists.
     fn put(&mut self, old: &str, mut member: Member) {
         let old = self.take(old);
         if let Some((shared, _)) = self.subscriptions.get_key_value(&member.subscription) {
@@ -199,7 +199,7 @@ impl ConsumerGroup {
         }) += 1;
     }
 
-    /// Takes a member out. Its subscription stays until it is released.
+    /// Removes a member from the roster. The caller must `release` its subscription.
     fn take(&mut self, id: &str) -> Option<Arc<Member>> {
         self.roster.members.get(id)?;
         let member = Arc::make_mut(&mut self.roster).members.remove(id)?;

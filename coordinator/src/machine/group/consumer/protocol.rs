@@ -1,4 +1,4 @@
-//! What goes into the machine and what comes out of it.
+//! Requests, responses and errors of the consumer group state machine.
 
 use std::sync::Arc;
 
@@ -11,9 +11,9 @@ use crate::machine::group::{GroupError, Now};
 /// Changes whenever the topics of the cluster may have changed.
 pub type Revision = (u64, u64);
 
-/// The topics of the cluster at one moment.
+/// A snapshot of the cluster's topics.
 pub trait Topics {
-    /// Which moment that is.
+    /// The revision of this snapshot.
     fn revision(&self) -> Revision;
     /// The id and partition count of a topic.
     fn find(&self, name: &str) -> Option<(Uuid, u32)>;
@@ -21,15 +21,15 @@ pub trait Topics {
     fn name(&self, id: Uuid) -> Option<Arc<str>>;
 }
 
-/// What one call of the machine needs besides the request.
+/// The context of one call to the state machine, and the events that it logs.
 pub struct Turn<'a> {
     pub(crate) config: &'a ConsumerConfig,
     pub(crate) timing: Timing,
     pub(crate) topics: &'a dyn Topics,
     pub(crate) now: Now,
-    /// How many more bytes the members of all groups may take.
+    /// The bytes left in the memory budget for the members of all groups.
     pub(crate) room: usize,
-    /// What happened, for the log.
+    /// Events to log.
     pub(crate) facts: Vec<Fact>,
 }
 
@@ -40,7 +40,7 @@ impl std::fmt::Debug for Turn<'_> {
 }
 
 impl<'a> Turn<'a> {
-    /// For a group without configs of its own.
+    /// Creates a context with the broker's default timing and no memory budget limit.
     pub fn new(config: &'a ConsumerConfig, topics: &'a dyn Topics, now: Now) -> Self {
         Self {
             config,
@@ -69,7 +69,7 @@ pub struct Heartbeat {
     pub client_id: Arc<str>,
     /// The client's host.
     pub client_host: Arc<str>,
-    /// How long the member may take to give up partitions.
+    /// How long the member may take to revoke partitions.
     pub rebalance_timeout_ms: Option<u32>,
     /// The subscribed topics.
     pub names: Option<Names>,
@@ -77,9 +77,9 @@ pub struct Heartbeat {
     pub regex: Option<Arc<str>>,
     /// The preferred assignor.
     pub assignor: Option<Assignor>,
-    /// The partitions that the member has.
+    /// The partitions that the member currently owns.
     pub owned: Option<Partitions>,
-    /// Set when the request is repeated after [`ConsumerError::Unresolved`].
+    /// Set when the request is retried after [`ConsumerError::Unresolved`].
     pub resolved: Option<Resolved>,
 }
 
@@ -91,15 +91,15 @@ pub struct Resolved {
     pub(crate) names: Arc<Names>,
 }
 
-/// A successful heartbeat.
+/// A successful ConsumerGroupHeartbeat response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Beat {
     /// The member epoch.
     pub epoch: i32,
-    /// When to send the next one.
+    /// The interval until the next heartbeat.
     pub interval_ms: u32,
-    /// The partitions that the member may use, if it may not know them.
+    /// The member's assigned partitions, or `None` if it already knows them.
     pub assignment: Option<Partitions>,
 }
 
@@ -107,7 +107,7 @@ pub struct Beat {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConsumerError {
-    /// A reason that classic groups have too.
+    /// An error shared with classic groups.
     #[error(transparent)]
     Group(#[from] GroupError),
     /// A heartbeat with the wrong epoch.
@@ -125,16 +125,16 @@ pub enum ConsumerError {
     /// The group has reached a limit, which the text names.
     #[error("the group has reached {0}")]
     Full(&'static str),
-    /// The group is a classic one, and stays so for the reason given.
+    /// The group is a classic group and cannot be converted, for the given reason.
     #[error("the group uses the classic protocol, and {0}")]
     Classic(&'static str),
-    /// The caller must resolve this regex and repeat the request.
+    /// The caller must resolve this regex and retry the request.
     #[error("the regex has not been resolved")]
     Unresolved(Arc<str>),
 }
 
 impl ConsumerError {
-    /// The nearest reason that the classic protocol has.
+    /// The closest error of the classic protocol.
     pub(crate) fn classic(self) -> GroupError {
         match self {
             Self::Group(error) => error,

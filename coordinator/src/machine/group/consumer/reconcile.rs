@@ -6,7 +6,8 @@ use super::{ConsumerGroup, Held, Member, Partition, Partitions, Turn};
 use crate::machine::group::GroupError;
 
 impl ConsumerGroup {
-    /// Takes as many steps as a request with this epoch and these owned partitions allows.
+    /// Advances a member as far as its owned partitions allow. It receives a partition only once no
+    /// other member holds it (INV-G3).
     pub(super) fn reconcile(
         &mut self,
         id: &str,
@@ -15,7 +16,7 @@ impl ConsumerGroup {
     ) -> Result<Arc<Member>, GroupError> {
         let old = self.roster.members.get(id).cloned();
         let old = old.ok_or(GroupError::UnknownMemberId)?;
-        // A request without a list acknowledges nothing.
+        // A request that omits its owned partitions acknowledges no revocation.
         let owns_any = |held: &Held| {
             held.keys()
                 .any(|it| owned.is_none_or(|all| all.contains(it)))
@@ -44,7 +45,8 @@ impl ConsumerGroup {
         Ok(Arc::new(member))
     }
 
-    /// A member gives up the topics that it unsubscribes from without waiting for a new target.
+    /// Starts revoking the topics that a member unsubscribed from, without waiting for a new
+    /// target.
     pub(super) fn revoke_unsubscribed(&self, member: &mut Member, turn: &Turn<'_>) {
         let is_subscribed = |(topic, _): &Partition| {
             let name = turn.topics.name(*topic);

@@ -1,4 +1,4 @@
-//! The state of a consumer group that its file holds.
+//! The *roster*: the state of a consumer group that is stored in its file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -38,7 +38,7 @@ pub struct Roster {
     pub epoch: i32,
     /// The group epoch that the targets were computed for.
     pub assignment_epoch: i32,
-    /// What computed them.
+    /// The assignor that computed the targets.
     pub assignor: Assignor,
     /// The members by id.
     pub members: BTreeMap<Arc<str>, Arc<Member>>,
@@ -79,7 +79,7 @@ impl Roster {
             && member.assigned.len() == member.target.len()
     }
 
-    /// The topics of a subscription. A name may come twice.
+    /// The topics of a subscription. A name may appear twice.
     pub(super) fn names<'a>(&'a self, of: &'a Subscription) -> impl Iterator<Item = &'a Arc<str>> {
         of.names
             .iter()
@@ -96,7 +96,7 @@ impl Roster {
     }
 }
 
-/// The topics that a member wants.
+/// The topics that a member subscribes to.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct Subscription {
@@ -107,7 +107,7 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    /// An upper bound of its size in the file. The regex is there twice.
+    /// An upper bound on its size in the file, which stores the regex twice.
     pub(super) fn bytes(&self) -> usize {
         64 + bytes_of(&self.names) + 2 * self.regex.as_deref().map_or(0, json_len)
     }
@@ -131,14 +131,14 @@ pub struct Member {
     pub client_id: Arc<str>,
     /// The client's host.
     pub client_host: Arc<str>,
-    /// The topics that it wants.
+    /// The topics that it subscribes to.
     pub subscription: Arc<Subscription>,
     /// The member epoch, or -2 while a static member is away.
     pub epoch: i32,
-    /// The partitions that it is to have.
+    /// Its target assignment.
     pub target: Partitions,
-    /// The epoch in the last request that changed it. The client has that one still, if the
-    /// response was lost.
+    /// The epoch in the last request that changed this member. The client still has that epoch if
+    /// the response was lost.
     pub(crate) previous_epoch: i32,
     pub(crate) rebalance_timeout_ms: u32,
     pub(crate) assignor: Option<Assignor>,
@@ -147,7 +147,7 @@ pub struct Member {
     pub(crate) classic: Option<ClassicMember>,
 }
 
-/// What is kept of a member that uses the classic protocol.
+/// The extra state of a member that uses the classic protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ClassicMember {
     pub(crate) session_timeout_ms: u32,
@@ -160,7 +160,7 @@ impl Member {
         self.classic.is_some()
     }
 
-    /// The partitions that it is assigned, then those that it has yet to give up.
+    /// Its assigned partitions, followed by those that it has yet to revoke.
     pub fn holds(&self) -> impl Iterator<Item = Partition> {
         self.assigned.keys().chain(self.revoking.keys()).copied()
     }
@@ -188,7 +188,7 @@ impl Member {
     }
 }
 
-/// Partition numbers by topic name. Deleted topics are left out.
+/// Groups partition numbers by topic name, omitting deleted topics.
 pub(crate) fn by_name(
     partitions: impl IntoIterator<Item = Partition>,
     topics: &dyn Topics,

@@ -1,4 +1,4 @@
-//! When the targets are computed, and from what.
+//! Computes the target assignment, and decides when to recompute it.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,7 +25,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Returns whether a subscribed topic appeared, went, or has more partitions.
+    /// Refreshes the subscribed topics. Returns whether any was created, deleted or expanded.
     fn read_topics(&mut self, turn: &Turn<'_>) -> bool {
         self.revision = Some(turn.topics.revision());
         let names = self
@@ -44,7 +44,7 @@ impl ConsumerGroup {
         has_changed
     }
 
-    /// The assignor that most members ask for. The broker's order decides a tie.
+    /// The assignor that most members prefer. The broker's configured order breaks ties.
     pub(super) fn preferred_assignor(&self, turn: &Turn<'_>) -> Assignor {
         let members = self.roster.members.values();
         let votes = |it: &Assignor| members.clone().filter(|m| m.assignor == Some(*it)).count();
