@@ -1,4 +1,4 @@
-//! Drops what may panic when it is dropped, as a sled database does whose files can't be written.
+//! Catches panics during drop. A sled database panics on drop if its files cannot be written.
 
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -7,13 +7,13 @@ thread_local! {
     static DROPPING: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Whether a panic of this thread is caught and told by whoever catches it: it is no defect of ours
-/// to be reported.
+/// Whether a panic on this thread will be caught and logged by the caller, so that the panic hook
+/// should not report it as a bug.
 pub fn panics_are_told() -> bool {
     DROPPING.get()
 }
 
-/// Drops a value; whether that went without a panic.
+/// Drops `value`. Returns `false` if that panicked.
 #[cfg_attr(
     not(feature = "sled"),
     allow(dead_code, reason = "nothing else is dropped so")

@@ -14,14 +14,14 @@ use crate::runtime::BoxFuture;
 use crate::store::{Commit, Op, StoreError};
 use crate::volume::VolumePath;
 
-/// Most operations of one group.
+/// Maximum number of operations in one atomic write.
 const OPS_MAX: usize = 16_384;
-/// Longest topic name that is kept, in bytes.
+/// Maximum length of a topic name, in bytes.
 const NAME_MAX: usize = 4096;
 
 /// A shard with a writer.
 pub(crate) trait Written {
-    /// The directory that errors name.
+    /// The directory to report in errors.
     fn dir(id: ShardId) -> VolumePath;
     fn id(&self) -> ShardId;
     fn queue(&self) -> &Queue;
@@ -39,7 +39,7 @@ pub(crate) async fn ask<T>(
         .unwrap_or(Err(StoreError::Uncertain { fenced: false }))
 }
 
-/// A writer that runs or has run.
+/// The handle of a writer task, running or finished.
 pub(crate) struct Task(pub(crate) BoxFuture<'static, ()>);
 
 impl fmt::Debug for Task {
@@ -49,7 +49,7 @@ impl fmt::Debug for Task {
 }
 
 impl Task {
-    /// Closes its shard and waits for its end.
+    /// Closes the shard and waits for the task to finish.
     pub(crate) async fn end(self, shard: Option<Arc<impl Written>>) {
         if let Some(shard) = shard
             && let Err(error) = ask(&*shard, Command::Close).await
@@ -60,7 +60,7 @@ impl Task {
     }
 }
 
-/// Queues a group on the one shard of all its logs.
+/// Queues an atomic write on its logs' shard. Rejects a write that spans shards.
 pub(crate) fn submit<S: Written>(
     ops: Vec<Op>,
     shard_of: impl Fn(LogId) -> Result<Arc<S>, StoreError>,

@@ -1,9 +1,9 @@
-//! The `strict:` store: [`MemoryStore`] within the limits of the worst store there may be, so that
-//! nothing above relies on more.
+//! The `strict:` store: a [`MemoryStore`] with the weakest guarantees that a store may give, to
+//! test that higher layers rely on nothing more.
 //!
-//! A group is of one log, a batch has at most 1 MiB, a commit takes 5 ms, a read may not show yet
-//! what was committed, and the outcome of a group may stay unknown: every n-th one's, or when a
-//! test asks for it. What happens it keeps no longer than the process.
+//! A *group* (an atomic write) covers one log, a batch is at most 1 MiB, a commit takes 5 ms, and
+//! reads may lag behind commits. A group can fail with an unknown outcome, either every n-th one or
+//! on a test's request. Nothing is persisted.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -23,11 +23,11 @@ use crate::store::{
     Rewritten, ShardInfo, Size, StoreError, StoreFuture, StoredBatch, Wanted, read_and_pass,
 };
 
-/// Most commands of one commit.
+/// Maximum number of commands in a group commit.
 const ROUND_COMMANDS: usize = 1024;
 /// Bytes after which a commit takes no further command.
 const ROUND_BYTES: usize = 8 << 20;
-/// Bytes that may wait.
+/// Limit on the queued bytes.
 const QUEUE_BYTES: usize = 64 << 20;
 
 /// The limits of a strict store.
@@ -37,8 +37,8 @@ pub struct StrictConfig {
     pub commit: Duration,
     /// Largest batch in bytes. Default 1 MiB.
     pub max_append: usize,
-    /// The outcome of every so-manieth group that changes a log stays unknown; in turn it happened
-    /// and did not. 0, the default: of none.
+    /// Every n-th write fails with an unknown outcome; such writes are alternately applied and
+    /// dropped. Default 0: never.
     pub uncertain_every: u64,
 }
 
@@ -64,9 +64,9 @@ pub struct StrictStore {
 struct Shared {
     memory: MemoryStore,
     queue: Queue,
-    /// Up to where reads of each log see.
+    /// Each log's end offset at its last read, which limits the next read.
     seen: Mutex<BTreeMap<LogId, i64>>,
-    /// Whether the next groups, whose outcome stays unknown, happen.
+    /// For each write that a test asked to end in an unknown outcome, whether to apply it.
     demands: Mutex<VecDeque<bool>>,
     commits: AtomicU64,
 }
@@ -78,14 +78,14 @@ impl StrictStore {
         Self::on(env, config, memory)
     }
 
-    /// A second handle on what this one keeps, with no shard open yet: another broker.
+    /// A second handle on the same store, with no shard open yet. It simulates another broker.
     pub fn another_handle(&self) -> Self {
         let memory = self.shared.memory.another_handle();
         Self::on(self.env.clone(), self.config.clone(), memory)
     }
 
-    /// The outcome of the next group that changes a log stays unknown; `happens` says what it is.
-    /// Asked several times, of so many groups.
+    /// Makes the next write fail with an unknown outcome; `happens` specifies whether it is
+    /// applied. Each call affects one more write.
     pub fn leave_uncertain(&self, happens: bool) {
         self.shared.demands.lock().push_back(happens);
     }
@@ -129,13 +129,13 @@ impl StrictStore {
 
     async fn create_log(&self, id: LogId, name: &str, shard: ShardId) -> Result<(), StoreError> {
         self.check_shard(shard)?;
-        // The queue has no word for the shard, and nothing waits for a log that is not there.
+        // Bypass the queue: its command has no shard field, and a new log has no writes to order.
         self.env.clock.sleep(self.config.commit).await;
         self.shared.memory.create(id, name, shard).await
     }
 
-    /// Up to where a read sees: a replica answers it that is as far as the read before asked it to
-    /// be.
+    /// Limits `upto` to simulate a replica that has only the data committed before the previous
+    /// read.
     fn lagging(&self, id: LogId, upto: i64) -> i64 {
         let mut seen = self.shared.seen.lock();
         let caught_up = self.shared.memory.bounds(id).map(|bounds| bounds.end);
@@ -151,19 +151,19 @@ impl Drop for StrictStore {
     }
 }
 
-/// Decides what is queued, one commit after the other.
+/// Applies the queued commands, one group commit at a time.
 #[derive(Debug)]
 struct Writer {
     env: Env,
     config: StrictConfig,
     shared: Arc<Shared>,
-    /// Up to which command those of a log fail, because one before them did.
+    /// Per log, the number of the last command that must fail after an earlier failure (`INV-P3`).
     failed: BTreeMap<LogId, u64>,
-    /// Groups so far that changed a log.
+    /// The number of writes attempted so far.
     groups: u64,
 }
 
-/// What becomes of a group.
+/// Whether a write reports its real outcome (`Told`) or an unknown one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fate {
     Told,
@@ -194,7 +194,7 @@ impl Writer {
                 answer(reply, outcome);
             }
             Command::Acquire(id, epoch, reply) => answer(reply, memory.acquire(id, epoch).await),
-            // Nothing asks this queue for them.
+            // This store never queues these commands.
             Command::Create(.., reply)
             | Command::Roll(reply)
             | Command::Keep(_, reply)
@@ -225,7 +225,7 @@ impl Writer {
             Fate::Told => self.shared.memory.submit(ops).await,
             Fate::Unknown { happens } => {
                 if happens {
-                    // What is refused did not happen, and that is known.
+                    // A rejected write is known not to be applied, so return its real error.
                     self.shared.memory.submit(ops).await?;
                 }
                 self.failed.insert(log, self.shared.queue.last_number());
@@ -247,7 +247,7 @@ impl Writer {
         }
     }
 
-    /// Why a group fails that was queued behind one of unknown outcome.
+    /// The error for a write that was queued after one with an unknown outcome.
     fn behind_a_failure(&self, ops: &[Op]) -> StoreError {
         for op in ops {
             if let Op::Append(append) = op

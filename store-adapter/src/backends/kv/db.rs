@@ -1,4 +1,5 @@
-//! sled behind a guard: the only calls of it in this store. They block, so they come from io tasks.
+//! Wraps all of this store's calls to sled and catches its panics. The calls block, so only I/O
+//! tasks may make them.
 
 use std::fmt;
 use std::ops::RangeBounds;
@@ -13,13 +14,13 @@ use super::state::Floor;
 use crate::backends::guard::dropped;
 use crate::store::StoreError;
 
-/// Bytes of a segment. Part of the format: sled takes it from whoever opens a database whose
-/// configuration a power cut has emptied.
+/// The size of a sled segment. It is part of the format: if a power cut has emptied a database's
+/// configuration file, sled uses the size that the caller passes.
 const SEGMENT_BYTES: usize = 16 << 20;
-/// How often sled looks for segments to give back.
+/// Interval of sled's background flush, which also reclaims segments.
 const UPKEEP_MS: u64 = 200;
 
-/// What becomes of a tree, all or nothing.
+/// Inserts and removals that are applied to the tree atomically.
 #[derive(Debug, Default)]
 pub(super) struct Changes {
     batch: sled::Batch,
@@ -39,33 +40,33 @@ impl Changes {
         self.len += 1;
     }
 
-    /// How many there are.
+    /// The number of inserts and removals.
     pub(super) fn len(&self) -> usize {
         self.len
     }
 }
 
-/// Why there is no database.
+/// Why a database failed to open.
 #[derive(Debug)]
 pub(super) enum Unopened {
-    /// Another process has it, or has not let it go yet.
+    /// Another process still holds its lock.
     Busy,
-    /// It can't be opened.
+    /// Any other failure; not retried.
     Refused(StoreError),
 }
 
 /// An open database.
 pub(super) struct Db {
-    /// `None` only while it is dropped.
+    /// `None` only during drop.
     tree: Option<sled::Db>,
-    /// What errors name.
+    /// The path to report in errors.
     path: String,
-    /// It panicked: nothing is asked of it any more, not even to close.
+    /// Set once sled has panicked. It is then never called again, not even to close it.
     broken: AtomicBool,
 }
 
 impl fmt::Debug for Db {
-    // sled would show everything in it.
+    // sled's own `Debug` would print the whole database.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Db")
             .field("path", &self.path)
@@ -74,7 +75,7 @@ impl fmt::Debug for Db {
 }
 
 impl Db {
-    /// Opens the database in `dir`, and makes one if there is none.
+    /// Opens the database in `dir`, creating it if necessary.
     pub(super) fn open(dir: PathBuf, path: String, cache_bytes: u64) -> Result<Self, Unopened> {
         let config = sled::Config::new()
             .path(dir)
@@ -115,12 +116,12 @@ impl Db {
         self.broken.load(Ordering::SeqCst)
     }
 
-    /// Makes changes; they are seen at once, and durable by nothing that this does.
+    /// Applies `changes`. They are visible immediately, but not yet durable.
     pub(super) fn apply(&self, changes: Changes) -> Result<(), StoreError> {
         self.guarded(|db| db.apply_batch(changes.batch))
     }
 
-    /// Hands what was applied to the operating system.
+    /// Writes the applied changes to the operating system; does not make them durable.
     pub(super) fn flush(&self) -> Result<(), StoreError> {
         self.guarded(|db| db.flush().map(drop))
     }
@@ -131,7 +132,7 @@ impl Db {
         Ok(value.map(|value| Bytes::copy_from_slice(&value)))
     }
 
-    /// Shows `take` the entries of a range of keys, in order, until it says that it has enough.
+    /// Calls `take` on each entry of `range`, in key order, until it returns `false`.
     pub(super) fn each(
         &self,
         range: impl RangeBounds<Vec<u8>>,
@@ -155,7 +156,7 @@ impl Db {
         refused
     }
 
-    /// What there is to say of a value that is not what was written.
+    /// Builds a corruption error with this database's path.
     pub(super) fn damaged(&self, why: String) -> StoreError {
         StoreError::Corrupt {
             path: self.path.clone(),
@@ -194,7 +195,7 @@ impl Drop for Db {
     fn drop(&mut self) {
         let db = self.tree.take();
         if self.is_broken() {
-            // Closing waits for a thread that may be gone. The lock stays until the process ends.
+            // Closing waits for a thread that may have died. The lock is held until process exit.
             tracing::warn!(
                 path = self.path,
                 "leaving the database open because sled panicked"
@@ -232,7 +233,7 @@ fn refusal(path: &str, error: &sled::Error) -> StoreError {
     }
 }
 
-/// Whether sled found its lock taken; it only says so in words.
+/// Whether sled failed to take its file lock. It reports that only in the error message.
 fn is_busy(error: &std::io::Error) -> bool {
     error.kind() == std::io::ErrorKind::WouldBlock || error.to_string().contains("WouldBlock")
 }

@@ -1,18 +1,18 @@
-//! Keys and values of a shard's tree.
+//! The encoding of the keys and values in a shard's sled tree.
 //!
-//! Numbers are big endian, so that keys sort as what they name does. Every value but a batch's
-//! pieces ends with the CRC-32C of its key and itself; a batch's own is in its entry.
+//! Integers are big endian, so keys sort in numeric order. Every value except a batch's chunks
+//! (*pieces*) ends with a CRC-32C of its key and content. A batch's CRC is in its `b` entry.
 //!
 //! | key | value |
 //! |---|---|
-//! | `r` | number of the last round |
-//! | `c` topic, partition | the log: name, birth, bounds, epochs, bytes |
+//! | `r` | number of the last group commit |
+//! | `c` topic, partition | a log: name, birth, bounds, epochs, byte counts |
 //! | `b` birth, base offset | a batch: last offset, times, length, bytes before it, CRC-32C |
-//! | `d` birth, base offset, piece | a part of a batch |
-//! | `x` birth | a log that was deleted and is not swept yet |
+//! | `d` birth, base offset, piece | a chunk of a batch |
+//! | `x` birth | a deleted log whose batches are not all removed yet |
 //!
-//! A birth is the number of a log's creation: what is left of a deleted log is never taken for a
-//! younger log of the same id.
+//! A log's *birth* is its creation sequence number. It keeps the leftover keys of a deleted log
+//! apart from those of a newer log with the same ID.
 
 use std::sync::Arc;
 
@@ -22,20 +22,20 @@ use super::state::Entry;
 use crate::ids::{LeaderEpoch, LogId};
 use crate::store::Bounds;
 
-/// Most bytes of a value that is written; earlier versions wrote up to 64 KiB. sled keeps leaves
-/// of up to 17 values in memory, a few in each of 256 parts of its cache, whatever size that was
-/// told to have: with small values they are little.
+/// Maximum size of a written chunk; readers must accept up to 64 KiB. Regardless of its cache size,
+/// sled keeps a few leaves of up to 17 values in each of 256 cache shards, so small values bound
+/// its memory use.
 pub(super) const PIECE_BYTES: usize = 4 << 10;
-/// The key of the round's number.
+/// The key of the last group commit's number.
 pub(super) const ROUND_KEY: &[u8] = b"r";
-/// Letter of the keys of logs.
+/// Key prefix of logs.
 pub(super) const LOGS: u8 = b'c';
-/// Letter of the keys of batches.
+/// Key prefix of batch entries.
 pub(super) const BATCHES: u8 = b'b';
-/// Letter of the keys of deleted logs.
+/// Key prefix of deleted logs.
 pub(super) const DELETED: u8 = b'x';
 
-/// What is kept of a batch beside its bytes.
+/// A batch's metadata: the value of its `b` entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Meta {
     /// Last offset.
@@ -44,21 +44,21 @@ pub(super) struct Meta {
     pub(super) append_ms: i64,
     /// Largest timestamp of its records, ms.
     pub(super) max_timestamp: i64,
-    /// Bytes.
+    /// Size in bytes.
     pub(super) len: u32,
-    /// Bytes of the log's batches before it, from its creation on; as they were appended.
+    /// Total size of all earlier batches since the log's creation, ignoring compaction.
     pub(super) before: u64,
     /// CRC-32C of the bytes.
     pub(super) crc: u32,
 }
 
 impl Meta {
-    /// How many pieces the batch is cut into, at most.
+    /// Upper bound on the number of the batch's chunks.
     pub(super) fn pieces(&self) -> u32 {
         pieces(self.len)
     }
 
-    /// The value for `key`.
+    /// Encodes the value to store under `key`.
     pub(super) fn encode(&self, key: &[u8]) -> Vec<u8> {
         let mut out = Vec::with_capacity(44);
         out.put_i64(self.last);
@@ -70,7 +70,7 @@ impl Meta {
         sealed(key, out)
     }
 
-    /// What the value of `key` says; `None` where it is damaged.
+    /// Decodes the value of `key`; `None` if it is corrupt.
     pub(super) fn decode(key: &[u8], value: &[u8]) -> Option<Self> {
         let mut body = opened(key, value)?;
         let meta = Self {
@@ -85,7 +85,7 @@ impl Meta {
     }
 }
 
-/// How many pieces a batch of so many bytes is cut into, at most.
+/// Upper bound on the number of chunks of a batch of `len` bytes.
 pub(super) fn pieces(len: u32) -> u32 {
     let pieces = (len as usize).div_ceil(PIECE_BYTES);
     u32::try_from(pieces).unwrap_or(u32::MAX)
@@ -99,7 +99,7 @@ pub(super) fn log_key(log: LogId) -> Vec<u8> {
     key
 }
 
-/// The log of a key.
+/// Parses a log's key.
 pub(super) fn log_of(key: &[u8]) -> Option<LogId> {
     let (topic, mut rest) = key.strip_prefix(&[LOGS])?.split_first_chunk::<16>()?;
     let partition = rest.try_get_u32().ok()?;
@@ -123,7 +123,7 @@ pub(super) fn encode_log(key: &[u8], entry: &Entry) -> Vec<u8> {
     sealed(key, out)
 }
 
-/// What the value of a log's key says; `None` where it is damaged.
+/// Decodes the value of a log's key; `None` if it is corrupt.
 pub(super) fn decode_log(key: &[u8], value: &[u8]) -> Option<Entry> {
     let mut body = opened(key, value)?;
     let birth = body.try_get_u64().ok()?;
@@ -147,7 +147,7 @@ pub(super) fn decode_log(key: &[u8], value: &[u8]) -> Option<Entry> {
     })
 }
 
-/// The keys of a log's batches start with it.
+/// The common prefix of a log's batch keys.
 pub(super) fn batch_prefix(birth: u64) -> Vec<u8> {
     let mut key = vec![BATCHES];
     key.put_u64(birth);
@@ -161,14 +161,14 @@ pub(super) fn batch_key(birth: u64, base: i64) -> Vec<u8> {
     key
 }
 
-/// Birth and base offset of a batch's key.
+/// Parses a batch's key into its log's birth and its base offset.
 pub(super) fn batch_of(key: &[u8]) -> Option<(u64, i64)> {
     let mut rest = key.strip_prefix(&[BATCHES])?;
     let of = (rest.try_get_u64().ok()?, rest.try_get_i64().ok()?);
     rest.is_empty().then_some(of)
 }
 
-/// The key of a piece of a batch.
+/// The key of a chunk of a batch.
 pub(super) fn piece_key(birth: u64, base: i64, piece: u32) -> Vec<u8> {
     let mut key = vec![b'd'];
     key.put_u64(birth);
@@ -184,32 +184,32 @@ pub(super) fn deleted_key(birth: u64) -> Vec<u8> {
     key
 }
 
-/// The birth of a deleted log's key.
+/// Parses a deleted log's key into its birth.
 pub(super) fn deleted_of(key: &[u8]) -> Option<u64> {
     let mut rest = key.strip_prefix(&[DELETED])?;
     let birth = rest.try_get_u64().ok()?;
     rest.is_empty().then_some(birth)
 }
 
-/// The value of the round's key.
+/// Encodes the value of [`ROUND_KEY`].
 pub(super) fn encode_round(round: u64) -> Vec<u8> {
     sealed(ROUND_KEY, round.to_be_bytes().to_vec())
 }
 
-/// What the round's key says; `None` where it is damaged.
+/// Decodes the value of [`ROUND_KEY`]; `None` if it is corrupt.
 pub(super) fn decode_round(value: &[u8]) -> Option<u64> {
     let body = opened(ROUND_KEY, value)?;
     Some(u64::from_be_bytes(body.try_into().ok()?))
 }
 
-/// Ends a value with its checksum, which the key is part of.
+/// Appends a checksum of the key and the value to the value.
 pub(super) fn sealed(key: &[u8], mut value: Vec<u8>) -> Vec<u8> {
     let crc = crc32c::crc32c_append(crc32c::crc32c(key), &value);
     value.put_u32(crc);
     value
 }
 
-/// The value without its checksum, if that is right.
+/// Verifies and strips the value's checksum; `None` on a mismatch.
 pub(super) fn opened<'a>(key: &[u8], value: &'a [u8]) -> Option<&'a [u8]> {
     let (body, crc) = value.split_last_chunk::<4>()?;
     let found = crc32c::crc32c_append(crc32c::crc32c(key), body);

@@ -1,17 +1,17 @@
-//! The `sled:?layout=kv` store: batches in sled itself, for small installs and for comparison.
+//! The `sled:?layout=kv` store: keeps batches in sled itself, for small installs and comparison.
 //!
-//! A shard is one sled database with one tree, claimed by one owner at a time and locked by one
-//! process, with one writer task that commits in rounds as the journal's does. sled 0.34 is not
-//! trusted with more than it keeps:
-//! - Its flush does not survive power loss, so every round ends with an fdatasync of ours.
-//! - Values above a quarter of a segment go to files that it never syncs, and leaves of up to 17
-//!   values may: segments have 16 MiB, and no value more than 4 KiB.
-//! - It drops what it cannot read at the end of its log without a word, so a file beside it counts
-//!   the rounds that were acknowledged, and each value and batch has a checksum of its own.
-//! - It panics where it should fail, so every call is guarded.
+//! A shard is one sled database with one tree, claimed by one owner and locked by one process. One
+//! writer task performs its group commits (*rounds* in the code), as in the journal store. The
+//! store works around these weaknesses of sled 0.34:
+//! - Its flush does not survive power loss, so every group commit ends with our own fdatasync.
+//! - It never syncs the files that hold values larger than a quarter of a segment. A leaf of up to
+//!   17 values can go there too, so segments are 16 MiB and values at most 4 KiB.
+//! - It silently drops an unreadable log tail, so a separate file counts the acknowledged group
+//!   commits (`INV-S6`), and each value and batch has its own checksum.
+//! - It panics on some errors, so every call catches panics.
 //!
-//! Whatever is found wrong, the whole shard is refused with its path. Layout: `keys.rs` and
-//! docs/kv-format.md; opening: `recovery.rs`.
+//! Any corruption takes the whole shard offline, with an error that names its path. See `keys.rs`
+//! and docs/kv-format.md for the layout, and `recovery.rs` for recovery.
 
 mod db;
 mod keys;
@@ -39,26 +39,26 @@ use crate::backends::journal::files::shard_dir;
 use crate::ids::{BrokerId, ShardId};
 use crate::volume::{Reserve, SpaceWatch, VolumePath};
 
-/// How a kv store works.
+/// The configuration of a [`KvStore`].
 #[derive(Debug, Clone)]
 pub struct KvConfig {
-    /// Who opens shards.
+    /// This broker's ID, recorded when it claims a shard.
     pub broker: BrokerId,
     /// When a commit is acknowledged.
     pub flush: FlushPolicy,
     /// Largest batch in bytes. Default 16 MiB.
     pub max_append: usize,
-    /// Bytes that may wait for a shard's writer before it refuses more. Default 64 MiB.
+    /// Limit on the bytes queued for a shard's writer; more are rejected. Default 64 MiB.
     pub queue_bytes: usize,
-    /// Bytes after which a round takes no further group. Default 8 MiB.
+    /// Bytes after which a group commit takes no further write. Default 8 MiB.
     pub round_bytes: usize,
-    /// Most groups of a round. Default 1024.
+    /// Maximum number of writes in a group commit. Default 1024.
     pub round_groups: usize,
-    /// Bytes that sled may cache; it takes more. Default 64 MiB.
+    /// The size of sled's cache in bytes, which sled exceeds in practice. Default 64 MiB.
     pub cache_bytes: u64,
-    /// Is told when there is no space for a commit.
+    /// Notified when a commit is rejected for lack of disk space.
     pub space: Option<SpaceWatch>,
-    /// Room that appends leave on the volume. Default none.
+    /// Disk space that appends must leave free on the volume. Default none.
     pub reserve: Reserve,
 }
 
@@ -78,7 +78,7 @@ impl Default for KvConfig {
     }
 }
 
-/// Where a shard's database and what belongs to it lie.
+/// The directory of a shard's database and its `rounds` file.
 fn kv_dir(shard: ShardId) -> VolumePath {
     shard_dir(shard).join("kv")
 }

@@ -1,8 +1,7 @@
-//! A shard as it lies on the volume, read without changing anything: for people who look into a
-//! store while no broker runs.
+//! Read-only access to a kv shard, for inspecting a store while no broker runs.
 //!
-//! sled writes to what it opens. It is given a copy of the database, in a directory of this
-//! process: that takes as much room as the database.
+//! sled writes to any database that it opens, so it is given a copy in a scratch directory. The
+//! copy needs as much disk space as the database.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -20,23 +19,23 @@ use crate::ids::{LogId, ShardId};
 use crate::store::{StoreError, StoredBatch};
 use crate::volume::{PosixVolume, Volume, VolumeError};
 
-/// Bytes that are read at once where all batches of a log are.
+/// Approximate size of each read when scanning a log.
 const READ_BYTES: usize = 1 << 20;
-/// Bytes that sled may cache.
+/// The size of sled's cache.
 const CACHE_BYTES: u64 = 16 << 20;
 
-/// A shard that was read.
+/// A kv shard opened for offline inspection.
 #[derive(Debug)]
 pub struct OfflineKv {
     shard: ShardId,
-    /// `None` where none was begun yet.
+    /// `None` if the shard has no database yet.
     db: Option<Db>,
     logs: BTreeMap<LogId, (Reader, OfflineLog)>,
     files: Vec<OfflineFile>,
 }
 
 impl OfflineKv {
-    /// Whether the shard lies in a database, as far as the names of its files say.
+    /// Whether the shard uses the kv layout, based only on its file names.
     ///
     /// # Errors
     /// When the directory can't be read.
@@ -51,11 +50,11 @@ impl OfflineKv {
         Ok(false)
     }
 
-    /// Reads what a shard holds, by a copy in `scratch`, a local directory that nobody else uses.
-    /// Blocks.
+    /// Copies the shard's database to `scratch`, a private local directory, and opens the copy.
+    /// Blocks the thread.
     ///
     /// # Errors
-    /// Where an opening would refuse the shard, and when there is no room for the copy.
+    /// If recovery would reject the shard, or the copy fails, for example for lack of space.
     pub async fn read(
         volume: &Arc<dyn Volume>,
         shard: ShardId,
@@ -71,7 +70,7 @@ impl OfflineKv {
         };
         let acknowledged = counted(volume, shard, is_new).await?;
         if is_new {
-            // Without a database no round may be missing.
+            // A missing database is valid only if no commit was ever acknowledged.
             reaches(shard, 0, acknowledged)?;
             return Ok(Self {
                 shard,
@@ -139,15 +138,15 @@ impl OfflineKv {
         self.logs.values().map(|(_, found)| found)
     }
 
-    /// Its database, as if that were one file; nothing where none was begun.
+    /// Its database, reported as a single file; empty if there is no database yet.
     pub fn files(&self) -> &[OfflineFile] {
         &self.files
     }
 
-    /// Batches from the one that holds `from` on, about 1 MiB of them; none at the end.
+    /// Reads about 1 MiB of batches, from the one containing `from`. Empty at the log end offset.
     ///
     /// # Errors
-    /// As of [`crate::store::LogStore::read`].
+    /// The same as [`crate::store::LogStore::read`].
     pub fn batches(&self, id: LogId, from: i64) -> Result<Vec<StoredBatch>, StoreError> {
         let known = self.logs.get(&id).zip(self.db.as_ref());
         let ((reader, log), db) = known.ok_or(StoreError::NotFound)?;
@@ -169,8 +168,8 @@ impl OfflineKv {
         batches.collect()
     }
 
-    /// What is not as it should be, where the shard could be read at all; `deep`, in every batch of
-    /// every log.
+    /// With `deep`, verifies every batch and returns the first problem of each log. Otherwise
+    /// returns nothing, because opening the shard already checked its metadata.
     pub fn check(&self, deep: bool) -> Vec<Finding> {
         let mut findings = Vec::new();
         for log in self.logs().filter(|_| deep) {

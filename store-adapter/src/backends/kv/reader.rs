@@ -1,4 +1,4 @@
-//! Reading: entries of batches by their keys, then the pieces of those that are asked for.
+//! The read path: scans batch entries by key, then loads the chunks of the selected batches.
 
 use std::sync::Arc;
 
@@ -11,29 +11,29 @@ use super::shard::{Log, Registry};
 use super::state::Floor;
 use crate::store::{Bounds, Piece, StoreError, StoredBatch};
 
-/// Jobs that may wait for a reading task.
+/// Capacity of a reader task's job queue.
 pub(super) const JOBS_MAX: usize = 1024;
-/// Bytes of batches that one piece of a log is told for.
+/// Size up to which consecutive batches are merged into one [`Piece`].
 const STRETCH_BYTES: u64 = 64 << 10;
 
-/// Something to read.
+/// A blocking read for a reader task to run.
 pub(super) type Job = Box<dyn FnOnce() + Send>;
 
-/// Does jobs until nobody can send any more.
+/// Runs jobs until every sender is dropped.
 pub(super) async fn run(mut jobs: mpsc::Receiver<Job>) {
     while let Some(job) = jobs.recv().await {
         job();
     }
 }
 
-/// Has `read` done by a reading task.
+/// Runs `read` on a reader task and returns its result.
 pub(super) async fn ask<T: Send + 'static>(
     reader: &mpsc::Sender<Job>,
     read: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, StoreError> {
     let (reply, outcome) = oneshot::channel();
     let job: Job = Box::new(move || {
-        // Who asked may have gone.
+        // The caller may have been cancelled.
         drop(reply.send(read()));
     });
     let ended = || StoreError::Offline("the store is closed".to_owned());
@@ -41,25 +41,25 @@ pub(super) async fn ask<T: Send + 'static>(
     outcome.await.map_err(|_| ended())?
 }
 
-/// What a read wants.
+/// The parameters of a read.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Range {
     /// First offset.
     pub(super) from: i64,
-    /// Bytes.
+    /// The size limit, in bytes.
     pub(super) max_bytes: usize,
-    /// The offset behind.
+    /// The end offset, exclusive.
     pub(super) upto: i64,
-    /// Whether the limit holds for the first batch too.
+    /// Whether `max_bytes` also applies to the first batch.
     pub(super) within: bool,
 }
 
-/// A log that is read. What is damaged closes the shard.
+/// Reads one log. Corruption takes the shard offline.
 #[derive(Debug)]
 pub(super) struct Reader {
     /// The log.
     pub(super) log: Arc<Log>,
-    /// Where it is looked for again when it has gone meanwhile.
+    /// Used after a failed read to check whether the log was deleted concurrently.
     pub(super) registry: Arc<Registry>,
 }
 
@@ -86,7 +86,7 @@ impl Reader {
             let mut batches = Vec::with_capacity(taken.len());
             for (base, meta) in &taken {
                 let batch = self.batch(db, *base, meta)?;
-                // Its entry begins with the gap before it.
+                // The entry also covers the gap before the batch, so the batch may start later.
                 if batch.base_offset >= upto {
                     break;
                 }
@@ -104,7 +104,7 @@ impl Reader {
     ) -> Result<Option<StoredBatch>, StoreError> {
         loop {
             match self.find_once(from, timestamp_ms) {
-                // It was trimmed meanwhile.
+                // The log was trimmed concurrently; retry.
                 Err(StoreError::OutOfRange { .. }) => {}
                 found => return found,
             }
@@ -172,8 +172,8 @@ impl Reader {
         })
     }
 
-    /// Reads what `work` reads, again where batches were replaced meanwhile, so that it found some
-    /// of the old ones and some of the new.
+    /// Runs `work`, and retries if it reports corruption while compaction was replacing batches: it
+    /// may have seen a mix of old and new keys.
     pub(super) fn steady<T>(
         &self,
         from: i64,
@@ -191,8 +191,8 @@ impl Reader {
         }
     }
 
-    /// Shows `take` the batches from the one that holds `from` on, until it has enough; the first
-    /// offset is the first that they answer for.
+    /// Calls `take` on each batch entry, from the one containing `from`, until it returns `false`.
+    /// The offset passed is the first that the entry covers, including any compaction gap.
     pub(super) fn each(
         &self,
         db: &Db,
@@ -224,7 +224,7 @@ impl Reader {
         })
     }
 
-    /// The batch of an entry.
+    /// Loads the batch of an entry and verifies its CRC.
     pub(super) fn batch(&self, db: &Db, base: i64, meta: &Meta) -> Result<StoredBatch, StoreError> {
         let damaged = || {
             let log = self.log.id;
@@ -247,7 +247,7 @@ impl Reader {
         if bytes.len() != len || crc32c::crc32c(&bytes) != meta.crc {
             return Err(damaged());
         }
-        // An entry also answers for offsets before its batch that are gone.
+        // After compaction, the entry may begin before the batch's real base offset.
         let first = bytes.first_chunk::<8>().ok_or_else(damaged)?;
         Ok(StoredBatch {
             base_offset: i64::from_be_bytes(*first),
@@ -257,7 +257,8 @@ impl Reader {
         })
     }
 
-    /// What was read, unless the log was trimmed or deleted meanwhile; damage closes the shard.
+    /// Classifies a failed read. A concurrent deletion or trim yields `NotFound` or `OutOfRange`;
+    /// any other failure takes the shard offline.
     fn settle<T>(&self, from: i64, read: Result<T, StoreError>) -> Result<T, StoreError> {
         let Err(error) = read else {
             return read;

@@ -1,9 +1,9 @@
-//! Opens a shard: claim it, make durable what sled will look at, open the database, check that
-//! everything acknowledged is in it.
+//! Shard recovery: claims the shard, syncs sled's files, opens the database, and checks that it
+//! contains every acknowledged commit.
 //!
-//! Order matters. The files are synced before sled sees them: it writes down where it found
-//! things, durably, and would be wrong about them after a power cut. What was found is counted as
-//! acknowledged before it is shown.
+//! The order matters. The files are synced before sled reads them, because sled durably records
+//! where it found data, and a power cut could invalidate those positions. The recovered commits are
+//! recorded as acknowledged before readers can see them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -26,25 +26,25 @@ use crate::store::StoreError;
 use crate::volume::owned::{Area, Claim, OwnedFiles, PresentOwner};
 use crate::volume::{Volume, VolumeError, VolumeFile, VolumePath};
 
-/// How long the lock of a process is waited for that is dying, or has just lost its claim: it ends
-/// its round, and sled syncs when it closes.
+/// How long to wait for the lock of a process that is exiting or has just lost the shard. That
+/// process first finishes its group commit, and sled syncs as it closes.
 const LOCK_WAIT: Duration = Duration::from_secs(15);
 const LOCK_PAUSE: Duration = Duration::from_millis(50);
-/// Bytes that are copied at once.
+/// Bytes copied per read.
 const COPY_BYTES: usize = 8 << 20;
 
-/// What is to be opened, and by whom.
+/// The shard to open, and its new owner.
 #[derive(Debug)]
 pub(super) struct Request<'a> {
     pub(super) env: &'a Env,
     pub(super) owned: &'a OwnedFiles,
-    /// The directory that the volume's root is.
+    /// The volume's root directory.
     pub(super) root: &'a Path,
     pub(super) config: &'a KvConfig,
     pub(super) shard: ShardId,
     pub(super) owner: OwnerEpoch,
-    /// Whether this process failed to sync the database, now or before: what the page cache has is
-    /// not what the disk has.
+    /// Whether this process has failed to sync the database, in this attempt or earlier. The page
+    /// cache may then differ from the disk.
     pub(super) unsynced: &'a AtomicBool,
 }
 
@@ -53,24 +53,24 @@ pub(super) struct Request<'a> {
 pub(super) struct Opened {
     pub(super) claim: Claim,
     pub(super) db: Arc<Db>,
-    /// The file that sled writes, for syncing it.
+    /// sled's data file, opened so that the writer can sync it.
     pub(super) file: Arc<dyn VolumeFile>,
     pub(super) rounds: Rounds,
     pub(super) found: Found,
 }
 
-/// What a database holds.
+/// The state recovered from a database.
 #[derive(Debug, Default)]
 pub(super) struct Found {
     /// The logs.
     pub(super) table: Table,
-    /// The last round.
+    /// The number of the last group commit.
     pub(super) round: u64,
     /// The birth of the next log.
     pub(super) next_birth: u64,
-    /// Births of deleted logs of which something is left.
+    /// Births of deleted logs that still have keys.
     pub(super) deleted: BTreeSet<u64>,
-    /// Logs of which something below the start is left.
+    /// Logs that still have batches below the log start offset.
     pub(super) trimmed: BTreeSet<LogId>,
 }
 
@@ -92,7 +92,7 @@ pub(super) async fn open(request: &Request<'_>) -> Result<Opened, StoreError> {
     let is_new = !exists(volume, &sled_dir(shard), "db").await.map_err(io)?;
     let mut rounds = Rounds::open(volume, shard, is_new).await?;
     if is_new {
-        // Without a database no round may be missing.
+        // A missing database is valid only if no commit was ever acknowledged.
         rounds.check(shard, 0)?;
     } else {
         if request.unsynced.load(Ordering::SeqCst) {
@@ -118,7 +118,7 @@ pub(super) async fn open(request: &Request<'_>) -> Result<Opened, StoreError> {
     })
 }
 
-/// Refuses a shard whose batches lie in a journal: it would look empty.
+/// Rejects a shard that uses the journal layout, which would appear empty to this store.
 pub(super) async fn refuse_journal(
     volume: &Arc<dyn Volume>,
     shard: ShardId,
@@ -139,7 +139,7 @@ pub(super) async fn refuse_journal(
     }
 }
 
-/// Refuses a shard whose batches lie in a database, where a journal is looked for.
+/// Rejects a shard that uses the kv layout, for the journal store.
 pub(crate) async fn refuse_kv(volume: &Arc<dyn Volume>, shard: ShardId) -> Result<(), StoreError> {
     let path = rounds_path(shard);
     match volume.open(&path).await {
@@ -161,14 +161,14 @@ pub(super) async fn exists(
     Ok(names.iter().any(|entry| entry.name == name))
 }
 
-/// As [`sync`]; notes a failure.
+/// Calls [`sync`] and records a failure in `request.unsynced`.
 async fn sync_or_note(request: &Request<'_>) -> Result<(), StoreError> {
     let synced = sync(request.owned.volume(), request.shard).await;
     request.unsynced.fetch_or(synced.is_err(), Ordering::SeqCst);
     synced.map_err(|error| volume_error(&error))
 }
 
-/// Makes durable what lies in the database's directory.
+/// Syncs the database's files, its directory and the two directories above it.
 async fn sync(volume: &Arc<dyn Volume>, shard: ShardId) -> Result<(), VolumeError> {
     let dir = sled_dir(shard);
     for entry in volume.list(&dir).await? {
@@ -186,8 +186,8 @@ async fn sync(volume: &Arc<dyn Volume>, shard: ShardId) -> Result<(), VolumeErro
     volume.sync_dir(&dir.parent().parent()).await
 }
 
-/// Writes the database's file anew: after a failed sync the page cache may hold what the disk does
-/// not, and does not write it again by itself.
+/// Replaces the database file with a synced copy. After a failed sync, the page cache may hold data
+/// that is not on disk and that the kernel will not write again.
 async fn rewrite(volume: &Arc<dyn Volume>, shard: ShardId) -> Result<(), VolumeError> {
     let (path, draft) = (sled_dir(shard).join("db"), kv_dir(shard).join("db-draft"));
     match volume.remove(&draft).await {
@@ -203,7 +203,7 @@ async fn rewrite(volume: &Arc<dyn Volume>, shard: ShardId) -> Result<(), VolumeE
     volume.sync_dir(&path.parent()).await
 }
 
-/// Copies what is in a file.
+/// Copies a file's content.
 pub(super) async fn copy(from: &dyn VolumeFile, to: &dyn VolumeFile) -> Result<(), VolumeError> {
     let mut position = 0;
     loop {
@@ -236,7 +236,7 @@ async fn lock_and_open(request: &Request<'_>) -> Result<Db, StoreError> {
     }
 }
 
-/// Reads what there is, but for the bytes of batches, and checks that it fits together.
+/// Reads all metadata, but no batch bytes, and checks that it is consistent.
 pub(super) fn look(db: &Db) -> Result<Found, StoreError> {
     let mut found = Found::default();
     if let Some(value) = db.get(keys::ROUND_KEY)? {
@@ -267,17 +267,17 @@ pub(super) fn look(db: &Db) -> Result<Found, StoreError> {
     Ok(found)
 }
 
-/// A log while its batches are gone through.
+/// The progress of the scan through one log's batch entries.
 struct Walk<'a> {
     log: LogId,
     entry: &'a Entry,
-    /// Behind the last batch, and the bytes up to there; `None` before the first.
+    /// The next expected offset and cumulative byte count; `None` before the first batch.
     next: Option<(i64, u64)>,
-    /// Bytes of the batches from the start on, as they are now.
+    /// The current size of the batches from the log start offset on.
     bytes: u64,
 }
 
-/// Checks that the batches of each log lie one behind the other from its start to its end.
+/// Checks that each log's batch entries are contiguous from its start offset to its end offset.
 fn check_batches(db: &Db, found: &mut Found) -> Result<(), StoreError> {
     let mut walks: BTreeMap<u64, Walk<'_>> = BTreeMap::new();
     for (log, entry) in &found.table {
@@ -341,7 +341,7 @@ impl Walk<'_> {
         Ok(())
     }
 
-    /// Bytes that compaction took away.
+    /// Checks that the scan reached the log's end, and returns the bytes that compaction removed.
     fn finish(&self, db: &Db) -> Result<i64, StoreError> {
         let bounds = self.entry.bounds;
         let whole = match self.next {
@@ -366,7 +366,7 @@ impl Walk<'_> {
     }
 }
 
-/// An error for a database that does not answer.
+/// The error for a shard whose task ended without reporting the result of recovery.
 pub(super) fn ended(shard: ShardId) -> StoreError {
     damaged(&kv_dir(shard), "sled panicked while opening the database")
 }

@@ -1,12 +1,11 @@
-//! The file that counts acknowledged rounds: `rounds`, beside the database.
+//! The `rounds` file, which counts acknowledged group commits outside the database (`INV-S6`).
 //!
-//! sled takes what it cannot read at the end of its log for never written. This file is written
-//! and synced behind the database and before a round is acknowledged, so that a database which
-//! has lost rounds is known by it.
+//! sled treats an unreadable log tail as never written. This file is written and synced after the
+//! database and before a commit is acknowledged, so it reveals a database that has lost commits.
 //!
-//! Bytes 0-511: `FPKV`, format version (u32), CRC-32C of both. Then two slots of 512 bytes, which
-//! odd and even rounds take in turn: round (u64), its CRC-32C behind the slot's number. A slot
-//! that was torn is the older round's loss, never the newer one's.
+//! Bytes 0-511 are the header: `FPKV`, the format version (u32) and a CRC-32C of both. Two slots of
+//! 512 bytes follow, for even and odd commits. Each holds the commit number (u64) and a CRC-32C of
+//! the slot index and that number. A torn write cannot affect the previous commit's slot.
 
 use std::sync::Arc;
 
@@ -18,26 +17,26 @@ use crate::ids::ShardId;
 use crate::store::StoreError;
 use crate::volume::{Volume, VolumeError, VolumeFile, VolumePath};
 
-/// The version that this code writes, and the highest that it reads.
+/// The format version that this code writes, and the highest that it reads.
 pub(super) const FORMAT_VERSION: u32 = 1;
 const MAGIC: &[u8; 4] = b"FPKV";
 const SECTOR: usize = 512;
 const FILE_LEN: usize = 3 * SECTOR;
 
-/// The open file.
+/// A shard's open `rounds` file.
 #[derive(Debug)]
 pub(super) struct Rounds {
     file: Arc<dyn VolumeFile>,
-    /// The last round that it counts.
+    /// The number of the last recorded group commit.
     acknowledged: u64,
 }
 
-/// Where it lies.
+/// The path of a shard's `rounds` file.
 pub(super) fn rounds_path(shard: ShardId) -> VolumePath {
     kv_dir(shard).join("rounds")
 }
 
-/// Refuses a shard that a newer version wrote; touches nothing.
+/// Rejects a shard that has a newer format version. Changes nothing.
 pub(super) async fn refuse_newer(
     volume: &Arc<dyn Volume>,
     shard: ShardId,
@@ -58,7 +57,7 @@ pub(super) async fn refuse_newer(
 }
 
 impl Rounds {
-    /// Opens the file, or begins one where there is no database yet.
+    /// Opens the file. It may be created only if `is_new`, meaning that no database exists yet.
     pub(super) async fn open(
         volume: &Arc<dyn Volume>,
         shard: ShardId,
@@ -77,8 +76,7 @@ impl Rounds {
         let (file, found) = opened.map_err(|error| volume_error(&error))?;
         let acknowledged = match found {
             Some(Some(round)) => round,
-            // A crash may have come between its creation and its content, before any round, or in
-            // the middle of its content.
+            // The file was just created, or a crash interrupted its initialization.
             Some(None) if is_new => {
                 begin(volume, &file, &path).await?;
                 0
@@ -88,12 +86,12 @@ impl Rounds {
         Ok(Self { file, acknowledged })
     }
 
-    /// What is wrong with a database whose last round is `found`.
+    /// Fails if a database that ends at commit `found` has lost acknowledged commits.
     pub(super) fn check(&self, shard: ShardId, found: u64) -> Result<(), StoreError> {
         reaches(shard, found, self.acknowledged)
     }
 
-    /// Counts `round`, durably: the database has it, and it may be acknowledged.
+    /// Durably records that the database contains commit `round`, which may then be acknowledged.
     pub(super) async fn acknowledge(&mut self, round: u64) -> Result<(), VolumeError> {
         if round <= self.acknowledged {
             return Ok(());
@@ -101,8 +99,8 @@ impl Rounds {
         self.write(round).await
     }
 
-    /// Counts `round`, the last one of the database, also where the file seems to count it: what
-    /// a failed sync did not write, the page cache holds as clean. So does the head.
+    /// Rewrites the header and the database's last commit, `round`, even if the file appears to
+    /// hold them. After a failed fdatasync, the page cache marks the unwritten pages as clean.
     pub(super) async fn count(&mut self, round: u64) -> Result<(), VolumeError> {
         self.file.write_at(0, &[head().freeze()]).await?;
         self.write(round).await
@@ -119,8 +117,8 @@ impl Rounds {
     }
 }
 
-/// The round that the file of a shard counts which nobody opens; `is_new` without a database.
-/// Changes nothing.
+/// Reads the last recorded commit of an offline shard, without changing anything. `is_new` means
+/// that no database exists.
 pub(super) async fn counted(
     volume: &Arc<dyn Volume>,
     shard: ShardId,
@@ -140,7 +138,7 @@ pub(super) async fn counted(
     }
 }
 
-/// Refuses a database whose last round is `found` where `acknowledged` was.
+/// Rejects a database whose last commit, `found`, is before the last acknowledged one (`INV-S6`).
 pub(super) fn reaches(shard: ShardId, found: u64, acknowledged: u64) -> Result<(), StoreError> {
     if found >= acknowledged {
         return Ok(());
@@ -161,7 +159,7 @@ fn slot_of(round: u64) -> usize {
     usize::from(round % 2 == 1)
 }
 
-/// An error that refuses the shard.
+/// Builds a corruption error, which keeps the shard offline.
 pub(super) fn damaged(path: &VolumePath, why: &str) -> StoreError {
     StoreError::Corrupt {
         path: path.to_string(),
@@ -169,8 +167,8 @@ pub(super) fn damaged(path: &VolumePath, why: &str) -> StoreError {
     }
 }
 
-/// The round in the file: `None` where it is damaged, `Some(None)` where it has no content, or but
-/// a part of its first one.
+/// Reads the recorded commit number. Returns `None` if the file is corrupt, and `Some(None)` if it
+/// is empty or only partly initialized.
 async fn read(file: &Arc<dyn VolumeFile>) -> Result<Option<Option<u64>>, VolumeError> {
     let bytes = file.read_at(0, FILE_LEN).await?;
     if let Some(round) = decode(&bytes) {
@@ -206,7 +204,7 @@ fn head() -> BytesMut {
     out
 }
 
-/// The content of a file that counts no round.
+/// The initial content of the file, with no commit recorded.
 fn fresh() -> Bytes {
     let mut out = head();
     out.put_slice(&encode(0, 0));
@@ -287,7 +285,7 @@ mod tests {
     fn a_file_torn_in_its_first_content_is_begun_anew() {
         block_on(async {
             let shard = ShardId(0);
-            // The head, the slots, or one of them came to the disk.
+            // Only some sectors of the header and slots reached the disk.
             for sectors in [0..1, 0..2, 1..2, 1..3, 2..3] {
                 let volume: Arc<dyn Volume> = Arc::new(MemoryVolume::new());
                 volume.create_dir_all(&kv_dir(shard)).await.unwrap();
@@ -296,7 +294,7 @@ mod tests {
                 let there = SECTOR * sectors.start..SECTOR * sectors.end;
                 torn[there.clone()].copy_from_slice(&fresh()[there]);
                 file.write_at(0, &[Bytes::from(torn)]).await.unwrap();
-                // With a database the file was whole once.
+                // If a database exists, the file was complete before, so a partial one is corrupt.
                 let whole = decode(&file.read_at(0, FILE_LEN).await.unwrap()).is_some();
                 let damaged = Rounds::open(&volume, shard, false).await.is_err();
                 assert_eq!(damaged, !whole, "{sectors:?}");
@@ -308,7 +306,7 @@ mod tests {
         });
     }
 
-    /// Lets one sync fail.
+    /// Fails the next fdatasync when set.
     #[derive(Debug)]
     struct FailSync(AtomicBool);
 
@@ -324,7 +322,7 @@ mod tests {
         }
     }
 
-    /// A volume with the shard's directory, and what lets its syncs fail.
+    /// A volume with the shard's directory, and the hook that makes its syncs fail.
     async fn failing() -> (MemoryVolume, Arc<FailSync>, Arc<dyn Volume>) {
         let memory = MemoryVolume::new();
         let hook = Arc::new(FailSync(AtomicBool::new(false)));
@@ -339,7 +337,7 @@ mod tests {
         (memory, hook, volume)
     }
 
-    /// Whatever a power cut leaves, round 1 is counted.
+    /// Asserts that commit 1 is still recorded after each of several power cuts.
     async fn outlives_power_cuts(memory: &MemoryVolume, hook: &Arc<FailSync>) {
         for seed in 0..8 {
             memory.power_cut(seed);
@@ -379,7 +377,7 @@ mod tests {
         });
     }
 
-    /// What the file of a shard is in which rounds 4 and 5 were acknowledged.
+    /// The content of the file after commits 4 and 5 were acknowledged.
     async fn counted(volume: &Arc<dyn Volume>) -> Bytes {
         let shard = ShardId(0);
         volume.create_dir_all(&kv_dir(shard)).await.unwrap();
@@ -400,7 +398,7 @@ mod tests {
             for bit in 0..FILE_LEN * 8 {
                 let mut bytes = written.to_vec();
                 bytes[bit / 8] ^= 1 << (bit % 8);
-                // In the head it is refused as damaged, never as of a newer version.
+                // A flipped header bit must be reported as corruption, never as a newer version.
                 let expected = match (bit / 8 / SECTOR, bit / 8 % SECTOR) {
                     (0, 0..12) => None,
                     (2, 0..12) => Some(4),

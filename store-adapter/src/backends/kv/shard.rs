@@ -1,4 +1,4 @@
-//! What the writer of a shard shares with everybody else: the queue, and what is published.
+//! The state that a shard's writer shares with other tasks: its queue and its published logs.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,19 +15,19 @@ use crate::store::registry::Registered;
 use crate::store::{Bounds, Size, StoreError};
 use crate::volume::VolumePath;
 
-/// A shard that is open, or was.
+/// An open or closed shard.
 #[derive(Debug)]
 pub(super) struct Shard {
     /// Its number.
     pub(super) id: ShardId,
-    /// What waits for its writer; closed with the shard.
+    /// The commands queued for its writer. Closing the queue closes the shard.
     pub(super) queue: Queue,
-    /// Its database, while it is open. Used and let go of by io tasks only.
+    /// Its database, while it is open. Only I/O tasks may use or drop it.
     pub(super) db: Mutex<Option<Arc<Db>>>,
 }
 
 impl Shard {
-    /// A shard that takes commands.
+    /// A shard with an open, empty queue.
     pub(super) fn new(id: ShardId, queue_bytes: usize) -> Self {
         Self {
             id,
@@ -36,7 +36,7 @@ impl Shard {
         }
     }
 
-    /// Why the shard serves nothing, if it does not.
+    /// Fails with the reason if the shard is closed.
     pub(super) fn check(&self) -> Result<(), StoreError> {
         self.queue.closed().map_or(Ok(()), Err)
     }
@@ -48,7 +48,7 @@ impl Shard {
         self.db.lock().clone().ok_or_else(closed)
     }
 
-    /// Closes the shard for what is damaged or can't be read.
+    /// Takes the shard offline after corruption or an I/O error.
     pub(super) fn refuse(&self, error: &StoreError) {
         if self.check().is_ok() {
             tracing::error!(shard = self.id.0, %error, "the shard is offline");
@@ -71,21 +71,21 @@ impl Written for Shard {
     }
 }
 
-/// A log as it is published.
+/// A log's committed state, as readers see it.
 #[derive(Debug)]
 pub(super) struct Log {
     /// Its id.
     pub(super) id: LogId,
     /// The topic's name.
     pub(super) name: Arc<str>,
-    /// The number of its creation.
+    /// Its creation sequence number, which is part of its batches' keys.
     pub(super) birth: u64,
     /// Its shard.
     pub(super) shard: Arc<Shard>,
     /// Start and durable end.
     pub(super) bounds: watch::Sender<Bounds>,
     size: Mutex<Size>,
-    /// How often batches of it were replaced, twice; odd while they are.
+    /// A sequence counter, incremented before and after compaction replaces batches.
     replaced: AtomicU64,
 }
 
@@ -103,29 +103,29 @@ impl Log {
         })
     }
 
-    /// Changes whenever batches of it begin to be replaced, and again when they are; odd between.
+    /// The compaction sequence counter, which is odd while batches are being replaced.
     pub(super) fn replaced(&self) -> u64 {
         self.replaced.load(Ordering::SeqCst)
     }
 
-    /// Batches of it begin, or end, to be replaced.
+    /// Marks the beginning or the end of a replacement of batches.
     pub(super) fn replaces(&self) {
         self.replaced.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// Shows what is durable.
+    /// Publishes the log's durable size and bounds.
     pub(super) fn publish(&self, entry: &Entry) {
         *self.size.lock() = size(entry);
         self.bounds
             .send_if_modified(|bounds| std::mem::replace(bounds, entry.bounds) != entry.bounds);
     }
 
-    /// Bytes from the start on.
+    /// The log's size from the log start offset on.
     pub(super) fn size(&self) -> Size {
         *self.size.lock()
     }
 
-    /// The bounds, if `from` lies in them.
+    /// Returns the bounds; fails if `from` is outside them or the shard is closed.
     pub(super) fn bounds_for(&self, from: i64) -> Result<Bounds, StoreError> {
         self.shard.check()?;
         let bounds = *self.bounds.borrow();
@@ -139,7 +139,7 @@ impl Log {
     }
 }
 
-/// What the batches of a log take.
+/// The size of a log's batches after trims and compaction.
 pub(super) fn size(entry: &Entry) -> Size {
     Size {
         bytes: entry

@@ -1,12 +1,13 @@
-//! Compaction: the batches of a log pass a sieve, about a MiB of them at a time, and what is left
-//! takes their place in one round.
+//! Log compaction. Filters about 1 MiB of a log's batches at a time, and replaces them with the
+//! result in one group commit.
 //!
-//! The entries of a log tile its offsets, also where batches are gone: the entry of the next batch
-//! that is left begins where the first one of those began, and the bytes of a batch say where it
-//! begins itself. Where none that was looked at follows, the last one stays as a batch of nobody,
-//! without records. The last batch of a log stays as it is.
+//! A log's entries cover its offsets without gaps, even after compaction: the entry of the next
+//! surviving batch is keyed by the first removed offset, and the batch's own bytes hold its real
+//! base offset. If no batch of the part survives after a removed one, the last removed batch stays
+//! as an empty batch without a producer. The last batch of a log is never changed.
 //!
-//! A part is read beside the writer, which refuses what was read before it last changed the log.
+//! A part is read concurrently with the writer, which rejects the replacement if the log was
+//! compacted in between.
 
 use bytes::Bytes;
 
@@ -22,21 +23,21 @@ use crate::record::rebuild::filler;
 use crate::runtime::Pace;
 use crate::store::{Bounds, Left, LogStore, Op, Rewrite, Rewritten, StoreError};
 
-/// Bytes of batches that are sifted at once, about.
+/// Approximate size of the batches filtered in one step.
 const PART_BYTES: u64 = 1 << 20;
 
-/// What became of a part of a log.
+/// The result of filtering one part of a log.
 #[derive(Debug)]
 struct Part {
-    /// What has to change, if anything.
+    /// The replacement to commit; `None` if nothing changed.
     replace: Option<Replace>,
-    /// Behind the last batch that was looked at; where it began, if there was none.
+    /// The offset after the last filtered batch, or the part's first offset if there was none.
     next: i64,
     bytes_before: u64,
     bytes_after: u64,
 }
 
-/// Batches in a row that are gone.
+/// A run of consecutive removed batches.
 struct Gone {
     base: i64,
     before: u64,
@@ -61,7 +62,7 @@ impl KvStore {
 
     async fn sift_all(&self, rewrite: &Rewrite, report: &mut Rewritten) -> Result<(), StoreError> {
         let (id, epoch) = (rewrite.log, rewrite.epoch);
-        // Whether the epoch holds the log: a trim that moves nothing is refused otherwise.
+        // A no-op trim checks the leader epoch: it is rejected if the caller is fenced.
         let trim = Op::Trim {
             log: id,
             epoch,
@@ -80,7 +81,7 @@ impl KvStore {
             let asked = rewrite.clone();
             let part = self.read_with(id, move |reader| reader.sift(from, &asked));
             let part = match part.await {
-                // It was trimmed meanwhile.
+                // The log was trimmed concurrently.
                 Err(StoreError::OutOfRange { .. }) => continue,
                 part => part?,
             };
@@ -109,7 +110,7 @@ impl KvStore {
 }
 
 impl Reader {
-    /// Reads some batches from the one that holds `from` on, and says what becomes of them.
+    /// Reads and filters one part of the log, starting with the batch that contains `from`.
     fn sift(&self, from: i64, rewrite: &Rewrite) -> Result<Part, StoreError> {
         let bounds = self.log.bounds_for(from)?;
         self.steady(from, |db| self.sift_part(db, (from, bounds.end), rewrite))
@@ -163,7 +164,7 @@ impl Reader {
     }
 }
 
-/// What goes, and what comes in its place.
+/// Collects the batches to remove from a part, and their replacements.
 #[derive(Default)]
 struct Sifting {
     run: Option<Gone>,
@@ -201,14 +202,14 @@ impl Sifting {
         self.put(base, before, meta, left);
     }
 
-    /// Nothing follows what is gone: its last batch stays, without records.
+    /// Ends the part. If it ends with removed batches, keeps the last one as an empty batch.
     fn end(&mut self) {
         let Some(run) = self.run.take() else {
             return;
         };
         let left = BatchHeader::read(&run.bytes).map_or_else(|_| run.bytes.clone(), |h| filler(&h));
         if run.count == 1 && left == run.bytes {
-            // It is such a one already.
+            // It already is that empty batch, so leave it in place.
             self.gone.pop();
             self.bytes_gone -= u64::from(run.last.len);
             return;

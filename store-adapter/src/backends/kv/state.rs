@@ -1,4 +1,4 @@
-//! A shard as values, and what a round makes of it. Pure, but for looking up a batch.
+//! A shard's in-memory state, and the planning of a group commit. Pure, except for batch lookups.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,48 +12,48 @@ use crate::backends::journal::queue::{Command, Queued, Reply, answer};
 use crate::ids::{LeaderEpoch, LogId};
 use crate::store::{Append, Bounds, LogState, Op, StoreError};
 
-/// One log.
+/// The state of one log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Entry {
     /// The topic's name.
     pub(super) name: Arc<str>,
-    /// The number of its creation.
+    /// Its creation sequence number, which is part of its batches' keys.
     pub(super) birth: u64,
-    /// Start and end.
+    /// The log start and end offsets.
     pub(super) bounds: Bounds,
-    /// The epoch that holds it.
+    /// The leader epoch that last acquired the log.
     pub(super) epoch: Option<LeaderEpoch>,
     /// The epoch of its last batch.
     pub(super) last_epoch: Option<LeaderEpoch>,
-    /// Bytes of the batches before its start, from its creation on.
+    /// Total size of the batches below the log start offset, ignoring compaction.
     pub(super) before: u64,
-    /// Bytes of all its batches, from its creation on; as they were appended.
+    /// Total size of all batches ever appended.
     pub(super) total: u64,
-    /// Bytes that compaction took away of those from its start on. Not written: an opening counts.
+    /// Bytes that compaction removed from the log start offset on. Not stored; recovery derives it.
     pub(super) gone: i64,
 }
 
-/// Batches of a log that take the place of others.
+/// One step of compaction: batches of a log to remove, and their replacements.
 #[derive(Debug)]
 pub(crate) struct Replace {
     /// The log.
     pub(super) log: LogId,
-    /// The epoch that must hold it.
+    /// The leader epoch with which the caller acquired the log.
     pub(super) epoch: LeaderEpoch,
-    /// The number of its creation.
+    /// The log's creation sequence number.
     pub(super) birth: u64,
-    /// What [`super::shard::Log::replaced`] was when they were read.
+    /// The value of [`super::shard::Log::replaced`] when the batches were read.
     pub(super) seen: u64,
     /// Last offset of the first batch that was read.
     pub(super) first_last: i64,
-    /// First offset and bytes of those that go.
+    /// The key offset and size of each batch to remove.
     pub(super) gone: Vec<(i64, u32)>,
-    /// First offset that they answer for, what is kept of them, and the bytes of those that come.
+    /// Each batch to insert: the first offset that its entry covers, its metadata and its bytes.
     pub(super) put: Vec<(i64, Meta, Bytes)>,
 }
 
 impl Replace {
-    /// Bytes of those that come.
+    /// Total size of the batches to insert.
     pub(crate) fn bytes(&self) -> usize {
         self.put.iter().map(|(_, _, bytes)| bytes.len()).sum()
     }
@@ -62,17 +62,17 @@ impl Replace {
 /// The logs of a shard.
 pub(super) type Table = BTreeMap<LogId, Entry>;
 
-/// An outcome that waits for the round to be durable.
+/// A response that is held until the group commit is durable.
 #[derive(Debug)]
 pub(super) enum Pending {
-    /// Of a group, a creation, a deletion.
+    /// For a write, creation, deletion or replacement.
     Done(Reply<()>),
-    /// Of an acquisition.
+    /// For an `acquire`.
     Acquired(LogId, Reply<LogState>),
 }
 
 impl Pending {
-    /// Answers with a failure.
+    /// Responds with `error`.
     pub(super) fn fail(self, error: StoreError) {
         match self {
             Self::Done(reply) => answer(reply, Err(error)),
@@ -81,17 +81,17 @@ impl Pending {
     }
 }
 
-/// Changes of logs; `None` where one is deleted.
+/// The new state of each changed log; `None` if it is deleted.
 type Changed = BTreeMap<LogId, Option<Entry>>;
 
-/// A planned round.
+/// A group commit being planned.
 #[derive(Debug)]
 pub(super) struct Plan<'a> {
     table: &'a Table,
     max_append: usize,
     next_birth: u64,
     changed: Changed,
-    /// Batches of this round by log, in order: birth, base and what is kept of them.
+    /// The base offset and metadata of this commit's batches, per log and in offset order.
     appended: BTreeMap<LogId, Vec<(i64, Meta)>>,
     deleted: Vec<u64>,
     replaced: Option<LogId>,
@@ -99,26 +99,26 @@ pub(super) struct Plan<'a> {
     pending: Vec<Pending>,
 }
 
-/// A round that is to be made durable.
+/// A planned group commit, ready to be written.
 #[derive(Debug)]
 pub(super) struct Round {
-    /// What becomes of the logs.
+    /// The new state of the changed logs.
     pub(super) changed: Changed,
     /// Births of logs that are deleted.
     pub(super) deleted: Vec<u64>,
-    /// The log of which batches are replaced.
+    /// The log that this commit compacts, if any.
     pub(super) replaced: Option<LogId>,
-    /// What becomes of the tree.
+    /// The changes to the sled tree.
     pub(super) changes: Changes,
-    /// Whom to tell.
+    /// The responses to send once the commit is durable.
     pub(super) pending: Vec<Pending>,
     /// The next log's birth.
     pub(super) next_birth: u64,
 }
 
-/// Finds the batch of a log that holds an offset.
+/// Looks up stored batch entries.
 pub(super) trait Floor {
-    /// Its base and what is kept of it.
+    /// The base offset and metadata of the last entry that begins at or before `offset`.
     fn floor(&self, birth: u64, offset: i64) -> Result<Option<(i64, Meta)>, StoreError>;
 
     /// Bytes of the batches whose entries begin in `from..upto`.
@@ -126,7 +126,7 @@ pub(super) trait Floor {
 }
 
 impl<'a> Plan<'a> {
-    /// Nothing planned yet.
+    /// An empty plan.
     pub(super) fn new(table: &'a Table, max_append: usize, next_birth: u64) -> Self {
         Self {
             table,
@@ -141,7 +141,7 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// The log as the round leaves it so far.
+    /// The log's state, including the changes planned so far.
     fn get(&self, log: LogId) -> Option<&Entry> {
         match self.changed.get(&log) {
             Some(changed) => changed.as_ref(),
@@ -149,7 +149,7 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Plans a command, or refuses it. An error is the store's, and ends the round.
+    /// Plans or rejects a command. `Err` means that the database failed, which aborts the commit.
     pub(super) fn add(&mut self, queued: Queued, floor: &impl Floor) -> Result<(), StoreError> {
         match queued.command {
             Command::Group(ops, reply) => match self.group(&ops, floor) {
@@ -235,7 +235,7 @@ impl<'a> Plan<'a> {
         Ok(())
     }
 
-    /// Takes a group in, or refuses it and changes nothing.
+    /// Plans an atomic write, or rejects it and changes nothing.
     fn group(&mut self, ops: &[Op], floor: &impl Floor) -> Result<(), StoreError> {
         let mut staged: BTreeMap<LogId, Entry> = BTreeMap::new();
         let mut metas = Vec::new();
@@ -296,7 +296,7 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// Takes replaced batches in, or refuses that and changes nothing.
+    /// Plans a compaction step, or rejects it and changes nothing.
     fn replace(&mut self, replace: &Replace) -> Result<(), StoreError> {
         let entry = self.get(replace.log).cloned();
         let mut entry = entry.ok_or(StoreError::NotFound)?;
@@ -306,7 +306,7 @@ impl<'a> Plan<'a> {
             return Err(StoreError::NotFound);
         }
         if replace.first_last < start {
-            // What lies before the start may be removed already.
+            // Batches below the log start offset may already have been removed.
             return Err(StoreError::OutOfRange { start, end });
         }
         for (base, len) in &replace.gone {
@@ -336,7 +336,7 @@ impl<'a> Plan<'a> {
         }
     }
 
-    /// The round, numbered, if there is anything to write; whom to tell either way.
+    /// Completes the plan. The commit's `number` is stored only if a log changed.
     pub(super) fn finish(mut self, number: u64) -> Round {
         for (log, entry) in &self.changed {
             let key = keys::log_key(*log);
@@ -409,7 +409,8 @@ fn appended(mut entry: Entry, append: &Append, max: usize) -> Result<(Entry, Met
     Ok((entry, meta))
 }
 
-/// `stored_end`: batches from there on are not in the store yet; `bytes`: [`Floor::bytes`].
+/// Returns `entry` with its log start offset advanced to `start`. Batches from `stored_end` on are
+/// not in the database yet; `bytes` is [`Floor::bytes`].
 fn trimmed(
     mut entry: Entry,
     epoch: LeaderEpoch,
@@ -437,7 +438,7 @@ fn trimmed(
             None => entry.before,
         };
         if start >= stored_end {
-            // Compaction was there only where it is trimmed now.
+            // Every compacted batch is below the new log start offset.
             entry.gone = 0;
         } else if entry.gone != 0 {
             let first = floor(entry.birth, bounds.start)?;

@@ -1,4 +1,4 @@
-//! [`LogStore`] over the databases of a volume.
+//! The [`LogStore`] implementation, which routes calls to the shards' writers and the reader tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -25,10 +25,10 @@ use crate::store::{
 use crate::volume::Volume;
 use crate::volume::owned::OwnedFiles;
 
-/// Reading tasks.
+/// The number of reader tasks.
 const READERS: usize = 2;
 
-/// The store of databases on one volume, which is a directory of this machine.
+/// A store with one sled database per shard. Its volume must be a local directory.
 #[derive(Debug)]
 pub struct KvStore {
     pub(super) env: Env,
@@ -37,19 +37,19 @@ pub struct KvStore {
     root: PathBuf,
     registry: Arc<Registry>,
     shards: Shards<Shard>,
-    /// Writers that run or ran, one per shard; the lock makes opening and closing take turns.
+    /// Each shard's writer task, running or finished. The lock serializes opening and closing.
     tasks: tokio::sync::Mutex<BTreeMap<ShardId, Task>>,
-    /// Shards of which a sync failed.
+    /// Shards on which a sync failed. Reopening one rewrites its database file.
     unsynced: Arc<Mutex<BTreeSet<ShardId>>>,
     readers: Vec<mpsc::Sender<Job>>,
     next_reader: AtomicUsize,
-    /// Logs are compacted in turn: the pace of one is that of all.
+    /// Serializes compactions, so that the rate limit of each is also the store's total.
     pub(super) sifting: tokio::sync::Mutex<()>,
 }
 
 impl KvStore {
-    /// A store on `volume` with no shard open. `root` is the directory that the volume's root is:
-    /// sled opens its files itself.
+    /// Creates a store on `volume` with no shard open. `root` is the volume's root directory, which
+    /// is needed because sled opens its files directly.
     pub fn new(
         env: Env,
         volume: Arc<dyn Volume>,
@@ -58,7 +58,7 @@ impl KvStore {
     ) -> Self {
         let readers = (0..READERS).map(|n| {
             let (jobs, queue) = mpsc::channel(reader::JOBS_MAX);
-            // Ends with the last sender.
+            // The task ends when its last sender is dropped.
             let name = format!("kv-read-{n}");
             drop(env.runtime.spawn_io(&name, Box::pin(reader::run(queue))));
             jobs
@@ -85,14 +85,14 @@ impl KvStore {
             .ok_or_else(|| self.shards.unknown_log())
     }
 
-    /// A log that is served.
+    /// The log, if it exists and its shard is online.
     fn open_log(&self, id: LogId) -> Option<Arc<Log>> {
         let log = self.registry.get(id)?;
         log.shard.check().ok()?;
         Some(log)
     }
 
-    /// Has `read` done by a reading task.
+    /// Runs `read` on a reader task and returns its result.
     pub(super) async fn read_with<T: Send + 'static>(
         &self,
         id: LogId,
@@ -128,7 +128,7 @@ impl KvStore {
         let task = Box::pin(opening.run(opened));
         tasks.insert(id, Task(self.env.runtime.spawn_io(&name, task)));
         let outcome = outcome.await;
-        // Also after a failure: its queue says why.
+        // Insert the shard even after a failure: its closed queue holds the error.
         self.shards.insert(Arc::clone(&shard));
         outcome.unwrap_or_else(|_| {
             let error = recovery::ended(id);
@@ -137,7 +137,7 @@ impl KvStore {
         })
     }
 
-    /// Closes a shard and waits for the end of its writer.
+    /// Closes a shard and waits for its writer to finish.
     async fn end(&self, id: ShardId, shard: Option<Arc<Shard>>, task: Task) {
         task.end(shard).await;
         self.registry.remove_shard(id);
@@ -153,7 +153,7 @@ impl KvStore {
     }
 }
 
-/// What a shard's task is made of.
+/// The inputs of a shard's task.
 struct Opening {
     env: Env,
     config: KvConfig,
@@ -166,7 +166,7 @@ struct Opening {
 }
 
 impl Opening {
-    /// Opens the shard, says how that went, and writes it until it is closed.
+    /// Recovers the shard, sends the result to `opened`, and runs its writer until it is closed.
     async fn run(self, opened: Reply<ShardInfo>) {
         let id = self.shard.id;
         let unsynced = AtomicBool::new(self.unsynced.lock().contains(&id));

@@ -1,4 +1,4 @@
-//! Removes what trims and deletions left, a little at a time, between rounds.
+//! Removes the keys of trimmed batches and deleted logs, in small steps between group commits.
 
 use std::collections::BTreeSet;
 
@@ -8,10 +8,10 @@ use super::state::Table;
 use crate::ids::LogId;
 use crate::store::StoreError;
 
-/// Keys that are removed at once, about.
+/// Approximate number of keys removed per step.
 const STEP_KEYS: usize = 512;
 
-/// What is left to be removed.
+/// The logs that still have obsolete keys.
 #[derive(Debug, Default)]
 pub(super) struct Sweep {
     /// Births of deleted logs.
@@ -26,7 +26,7 @@ impl Sweep {
         self.deleted.is_empty() && self.trimmed.is_empty()
     }
 
-    /// Removes a little. A crash behind it is as good as one before: what is left is found again.
+    /// Removes some keys. This need not be durable: recovery finds any keys that remain.
     pub(super) fn step(&mut self, db: &Db, table: &Table) -> Result<(), StoreError> {
         let mut changes = Changes::default();
         if let Some(log) = self.trimmed.first().copied() {
@@ -47,14 +47,14 @@ impl Sweep {
             db.apply(changes)?;
         }
         if self.is_done() {
-            // Only what is on its way to the disk makes room for what follows.
+            // sled can reuse the space only after the removals are flushed.
             db.flush()?;
         }
         Ok(())
     }
 }
 
-/// Removes batches that end before `start`; whether these were all.
+/// Plans the removal of batches that end before `start`. Returns whether none remain after it.
 fn remove(db: &Db, birth: u64, start: i64, changes: &mut Changes) -> Result<bool, StoreError> {
     let mut done = true;
     let range = keys::batch_prefix(birth)..keys::batch_prefix(birth.saturating_add(1));

@@ -1,5 +1,5 @@
-//! The writer of a shard: takes what is queued, commits it as one round, publishes, answers;
-//! sweeps while nothing is queued.
+//! A shard's writer task. It writes the queued commands as one group commit, publishes the new
+//! state and responds. Between commits it removes obsolete keys.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,10 +23,10 @@ use crate::store::{LogState, StoreError};
 use crate::volume::owned::{Claim, OwnedError};
 use crate::volume::{Volume, VolumeFile};
 
-/// How often a writer that commits nothing looks whether the shard is still its own: whoever takes
-/// it over waits for the database's lock.
+/// How often an idle writer checks that it still owns the shard. A new owner has to wait for this
+/// writer to release the database's lock.
 const CLAIM_LOOK: Duration = Duration::from_secs(1);
-/// How often an unanswered claim check is repeated, and after what pause.
+/// Attempts at an ownership check that fails with an I/O error, and the pause between them.
 const CHECK_TRIES: u32 = 5;
 const CHECK_PAUSE: Duration = Duration::from_millis(50);
 
@@ -42,20 +42,20 @@ pub(super) struct Writer {
     db: Arc<Db>,
     file: Arc<dyn VolumeFile>,
     rounds: Rounds,
-    /// The last round that was written.
+    /// The number of the last group commit written.
     round: u64,
     table: Table,
     logs: BTreeMap<LogId, Arc<Log>>,
     next_birth: u64,
     sweep: Sweep,
     room: Room,
-    /// When it was last looked, while it swept, whether the shard is still its own.
+    /// The time of the last ownership check during a sweep.
     looked: Duration,
-    /// Whether a sync failed: what the page cache has is not what the disk has.
+    /// Whether a sync failed, so that the page cache may differ from the disk.
     unsynced: bool,
 }
 
-/// What a writer takes over from whoever opens the shard.
+/// The writer's dependencies, passed in by the task that opens the shard.
 #[derive(Debug)]
 pub(super) struct Parts {
     pub(super) env: Env,
@@ -66,7 +66,7 @@ pub(super) struct Parts {
 }
 
 impl Writer {
-    /// The writer of a shard that was opened; publishes its logs.
+    /// Creates the writer of a recovered shard, and publishes its logs.
     pub(super) fn new(parts: Parts, opened: Opened) -> Self {
         let shard = parts.shard;
         *shard.db.lock() = Some(Arc::clone(&opened.db));
@@ -103,7 +103,7 @@ impl Writer {
         }
     }
 
-    /// Commits rounds until the shard is closed. Returns whether a sync failed.
+    /// Performs group commits until the shard is closed. Returns whether a sync failed.
     pub(super) async fn run(mut self) -> bool {
         let close = loop {
             let Some(taken) = self.next().await else {
@@ -121,7 +121,7 @@ impl Writer {
         self.end(close).await
     }
 
-    /// What is queued; `None` where there was something else to do first.
+    /// Takes the queued commands. Returns `None` after a sweep step or an ownership check instead.
     async fn next(&mut self) -> Option<Vec<Queued>> {
         let (groups, bytes) = (self.config.round_groups, self.config.round_bytes);
         if !self.sweep.is_done() {
@@ -187,7 +187,7 @@ impl Writer {
         }
     }
 
-    /// Whether it replaces batches that are not there any more as they were read.
+    /// Whether `command` is a compaction step whose batches may have changed since it read them.
     fn is_stale(&self, command: &Command) -> bool {
         let Command::Replace(replace, _) = command else {
             return false;
@@ -233,7 +233,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Makes what was written durable, and counts it.
+    /// Syncs the database, then records the commit in the `rounds` file (`INV-S6`).
     async fn sync(&mut self) -> Result<(), StoreError> {
         let synced = async {
             self.file.sync_data().await?;
@@ -247,7 +247,7 @@ impl Writer {
         })
     }
 
-    /// Whether the shard is still owned, asked until there is an answer.
+    /// Checks that this broker still owns the shard (`INV-S1`), with a few retries on I/O errors.
     async fn check_claim(&self) -> Result<(), OwnedError> {
         let mut tries = 1;
         loop {
@@ -313,7 +313,7 @@ impl Writer {
             }
             self.table.insert(id, entry);
         }
-        // The last one first: who waits for several waits for them in order, and is woken once.
+        // Respond in reverse order, so a task that awaits several in order is woken only once.
         for pending in round.pending.into_iter().rev() {
             match pending {
                 Pending::Done(reply) => answer(reply, Ok(())),
@@ -330,8 +330,8 @@ impl Writer {
         })
     }
 
-    /// Why appends are refused though the disk is not full yet: sled does not survive that it is.
-    /// What deletes goes on.
+    /// Returns the error for appends if disk space is low, because sled cannot survive a full disk.
+    /// Trims and deletions are still accepted.
     async fn no_room_for(&self, taken: &[Queued]) -> Option<StoreError> {
         let bytes = taken.iter().map(|queued| queued.command.append_bytes());
         let bytes = bytes.sum::<usize>() as u64;
@@ -340,7 +340,7 @@ impl Writer {
         }
         let space = self.volume.space().await.ok()?;
         let len = self.file.size().await.unwrap_or(0);
-        // Compaction removes more than it puts, and has a round of its own.
+        // Compaction removes more than it writes, and has a group commit to itself.
         let compacts = taken
             .iter()
             .all(|one| matches!(one.command, Command::Replace(..)));
@@ -358,7 +358,7 @@ impl Writer {
         Some(StoreError::Full { path })
     }
 
-    /// Lets the database go, and then answers whoever closes the shard.
+    /// Releases the database, then responds to the close command. Returns whether a sync failed.
     async fn end(mut self, close: Option<Command>) -> bool {
         let mut outcome = Ok(());
         if self.shard.check().is_ok() {

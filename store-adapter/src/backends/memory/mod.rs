@@ -1,8 +1,8 @@
 //! The `memory:` store: the reference that every other adapter is compared with.
 //!
-//! A group is decided while `submit` runs, so nothing is ever queued. Several handles may share one
-//! store ([`MemoryStore::another_handle`]): they stand for several brokers and fence one another as
-//! the brokers of a journal do. What it keeps ends with the last handle.
+//! `submit` applies a write synchronously, so nothing is ever queued. Several handles may share one
+//! store ([`MemoryStore::another_handle`]): they simulate several brokers, and fence one another as
+//! with the journal store. The data is dropped with the last handle.
 
 mod sift;
 
@@ -20,7 +20,7 @@ use crate::store::{
     Rewrite, Rewritten, ShardInfo, Size, StoreError, StoreFuture, StoredBatch,
 };
 
-/// Largest batch that [`MemoryStore::new`] takes, bytes.
+/// The batch size limit of [`MemoryStore::new`], in bytes.
 const MAX_APPEND: usize = 64 << 20;
 
 /// A handle on a store in memory.
@@ -28,13 +28,13 @@ const MAX_APPEND: usize = 64 << 20;
 pub struct MemoryStore {
     shared: Arc<Mutex<Shared>>,
     max_append: usize,
-    /// The owner under which this handle opened each shard.
+    /// The owner epoch with which this handle opened each shard.
     open: Mutex<BTreeMap<ShardId, OwnerEpoch>>,
 }
 
 #[derive(Debug, Default)]
 struct Shared {
-    /// The highest owner that opened each shard.
+    /// The highest owner epoch that opened each shard.
     owners: BTreeMap<ShardId, OwnerEpoch>,
     logs: BTreeMap<LogId, Log>,
 }
@@ -49,7 +49,7 @@ struct Log {
     batches: VecDeque<StoredBatch>,
 }
 
-/// What a group would make of one log.
+/// A log's tentative state while an atomic write is validated.
 #[derive(Debug, Clone, Copy)]
 struct Staged {
     epoch: Option<LeaderEpoch>,
@@ -77,7 +77,7 @@ impl MemoryStore {
         }
     }
 
-    /// A second handle on the same store, with no shard open yet: another broker.
+    /// A second handle on the same store, with no shard open yet. It simulates another broker.
     pub fn another_handle(&self) -> Self {
         Self {
             shared: Arc::clone(&self.shared),
@@ -86,7 +86,7 @@ impl MemoryStore {
         }
     }
 
-    /// Whether this handle may touch `shard`.
+    /// Checks that this handle has opened `shard` and has not been fenced.
     fn check_owner(&self, shared: &Shared, shard: ShardId) -> Result<(), StoreError> {
         let Some(own) = self.open.lock().get(&shard).copied() else {
             return Err(StoreError::Offline(format!(

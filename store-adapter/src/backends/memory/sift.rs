@@ -1,4 +1,4 @@
-//! Compaction in memory: a log is one part.
+//! Log compaction for the memory store, which filters a whole log in one step.
 
 use super::MemoryStore;
 use crate::record::batch::BatchHeader;
@@ -29,7 +29,7 @@ impl MemoryStore {
                 Left::Whole => {}
                 Left::Batch(bytes) => batch.bytes = bytes,
                 Left::Nothing => {
-                    // Something has to answer for the last offset.
+                    // If no batch survives after it, an empty batch must cover the last offset.
                     if let Ok(header) = BatchHeader::read(&batch.bytes) {
                         batch.bytes = filler(&header);
                     }
