@@ -1,10 +1,10 @@
-//! Appending: identity, order, atomicity, group commit.
+//! Test cases for appends: exact bytes, ordering, atomicity and group commit.
 
 use super::Harness;
 use super::fixture::{EPOCH, SHARD, World, append, batch, batch_of, first, log};
 use crate::store::{AtomicScope, Commit, Op, StoreError};
 
-/// Batches of every size come back as they were; a larger one than the store takes is refused.
+/// Batches of every size are read back unchanged; one above the store's limit is rejected.
 pub async fn sizes(harness: &dyn Harness) {
     let world = World::with_log(harness).await;
     let max = world.store.caps().max_append;
@@ -25,7 +25,7 @@ pub async fn sizes(harness: &dyn Harness) {
     assert_eq!(world.end(first()), end);
 }
 
-/// An append whose `expect_end` is one off, either way, changes nothing.
+/// An append whose `expect_end` is off by one, in either direction, changes nothing.
 pub async fn wrong_end_changes_nothing(harness: &dyn Harness) {
     let world = World::with_log(harness).await;
     world.fill(first(), 0..3).await;
@@ -33,7 +33,7 @@ pub async fn wrong_end_changes_nothing(harness: &dyn Harness) {
         let refused = world.submit(first(), wrong, &batch(9)).await;
         assert_eq!(refused, Err(StoreError::EndMismatch { end: 3 }));
     }
-    // Stamped with another offset than it names.
+    // The batch's base offset differs from `expect_end`.
     let mut op = append(first(), EPOCH, 3, &batch(9));
     if let Op::Append(append) = &mut op {
         append.batch = batch(9).stamp(7, EPOCH);
@@ -78,7 +78,7 @@ pub async fn racing_handles(harness: &dyn Harness) {
     }
 }
 
-/// A group over three logs with one bad operation changes none of them; a good one all.
+/// A write to three logs changes none of them if one operation is invalid, and otherwise all.
 pub async fn groups_are_atomic(harness: &dyn Harness) {
     let world = World::open(harness, 1).await;
     let logs = [log(1, 0), log(1, 1), log(1, 2)];
@@ -101,7 +101,7 @@ pub async fn groups_are_atomic(harness: &dyn Harness) {
     let ops = logs.map(|id| append(id, EPOCH, 0, &batch(1)));
     world.store.submit(ops.to_vec()).await.unwrap();
     assert_eq!(logs.map(|id| world.end(id)), [1, 1, 1]);
-    // Twice the same log in one group, one behind the other.
+    // Two consecutive appends to the same log in one write.
     let ops = vec![
         append(logs[0], EPOCH, 1, &batch(2)),
         append(logs[0], EPOCH, 2, &batch(3)),
@@ -127,7 +127,7 @@ async fn refuses_a_group_over_shards(world: &World<'_>) {
     assert_eq!((world.end(log(1, 0)), world.end(log(2, 0))), (3, 0));
 }
 
-/// Groups that are submitted without waiting commit in order.
+/// Pipelined writes commit in the order of submission.
 pub async fn pipelined_order(harness: &dyn Harness) {
     let world = World::with_log(harness).await;
     let other = log(1, 1);
@@ -144,7 +144,7 @@ pub async fn pipelined_order(harness: &dyn Harness) {
     world.assert_fills(other, 0, 0..200).await;
 }
 
-/// When the third of five fails, the fourth and fifth fail too, and other logs do not.
+/// If the third of five queued writes fails, so do the later two (`INV-P3`). Other logs continue.
 pub async fn failure_fails_what_is_behind(harness: &dyn Harness) {
     let world = World::with_log(harness).await;
     let other = log(1, 1);
@@ -168,7 +168,7 @@ pub async fn failure_fails_what_is_behind(harness: &dyn Harness) {
     world.submit(first(), 2, &batch(7)).await.unwrap();
 }
 
-/// Dropping a commit does not cancel its group.
+/// Dropping a [`Commit`] does not cancel its write.
 pub async fn dropped_commit_commits(harness: &dyn Harness) {
     let world = World::with_log(harness).await;
     for end in 0..20 {
@@ -179,7 +179,7 @@ pub async fn dropped_commit_commits(harness: &dyn Harness) {
     assert_eq!(world.read_all(first(), 0).await.len(), 21);
 }
 
-/// 256 appenders need less than a twentieth as many syncs as appends.
+/// Concurrent appends to 256 logs need less than one sync per 20 appends.
 pub async fn group_commit(harness: &dyn Harness) {
     let world = World::open(harness, 1).await;
     for partition in 0..256 {

@@ -1,10 +1,10 @@
-//! What outlives a closing, a kill, a power cut.
+//! Test cases for durability across a clean shutdown, a kill and a power cut.
 
 use super::Harness;
 use super::fixture::{World, batch, first, log};
 use crate::store::{Bounds, Durability};
 
-/// A closed store has everything when it is opened again.
+/// All data is present after a store is closed and reopened.
 pub async fn reopen_after_close(harness: &dyn Harness) {
     let mut world = World::with_log(harness).await;
     let other = log(2, 3);
@@ -19,7 +19,7 @@ pub async fn reopen_after_close(harness: &dyn Harness) {
     }
 }
 
-/// Everything acknowledged is there after kill -9 with more on its way.
+/// Acknowledged batches survive `kill -9` while more writes are in flight.
 pub async fn acked_survives_kill(harness: &dyn Harness) {
     let mut world = World::with_log(harness).await;
     for round in 0..20_u8 {
@@ -38,7 +38,7 @@ pub async fn acked_survives_kill(harness: &dyn Harness) {
             (end..=end + 5).contains(&found),
             "the log end offset changed from {end} to {found}"
         );
-        // Whole batches, in order; what was not acknowledged is there or not.
+        // Only whole batches, in order; the unacknowledged ones may or may not be present.
         let all = world.read_all(first(), 0).await;
         assert_eq!(i64::try_from(all.len()).unwrap(), found);
         drop_unacked(&world, end).await;
@@ -46,7 +46,7 @@ pub async fn acked_survives_kill(harness: &dyn Harness) {
     }
 }
 
-/// Starts over with exactly the acknowledged batches: the log is made again without the rest.
+/// Verifies the acknowledged batches, and recreates the log with only those if others survived.
 async fn drop_unacked(world: &World<'_>, acked: i64) {
     let all = world.read_all(first(), 0).await;
     let keep = usize::try_from(acked).unwrap();
@@ -61,7 +61,7 @@ async fn drop_unacked(world: &World<'_>, acked: i64) {
     }
 }
 
-/// Everything acknowledged is there after a power cut, for every seed of what else survives.
+/// Acknowledged batches survive a power cut, whichever unsynced data is lost.
 pub async fn acked_survives_power_cut(harness: &dyn Harness) {
     let mut world = World::with_log(harness).await;
     if world.store.caps().durability != Durability::Fsync {
@@ -83,7 +83,7 @@ pub async fn acked_survives_power_cut(harness: &dyn Harness) {
     }
 }
 
-/// Kill, restart, work, then power cut: what was acknowledged or shown after the restart is there.
+/// Batches that were visible or acknowledged after a kill and restart survive a later power cut.
 pub async fn kill_restart_work_power_cut(harness: &dyn Harness) {
     let mut world = World::with_log(harness).await;
     if world.store.caps().durability != Durability::Fsync {
@@ -114,7 +114,7 @@ pub async fn kill_restart_work_power_cut(harness: &dyn Harness) {
     }
 }
 
-/// A trim that was answered holds after a kill.
+/// An acknowledged trim survives a kill.
 pub async fn trim_survives_kill(harness: &dyn Harness) {
     let world = World::with_log(harness).await;
     world.fill(first(), 0..10).await;

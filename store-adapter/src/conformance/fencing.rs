@@ -1,12 +1,12 @@
-//! Who may write: leader epochs and owners.
+//! Test cases for fencing by leader epochs and shard owner epochs.
 
 use super::Harness;
 use super::fixture::{EPOCH, SHARD, World, append, batch, first, log};
 use crate::ids::{LeaderEpoch, OwnerEpoch};
 use crate::store::{Bounds, LogState, Op, StoreError};
 
-/// After an acquisition under a higher epoch everything of the older one is refused, also after
-/// the shard was opened again.
+/// Once a higher leader epoch acquires a log, the older epoch's operations are rejected, even after
+/// the shard is reopened.
 pub async fn zombie_is_fenced(harness: &dyn Harness) {
     let world = World::with_log(harness).await;
     world.fill(first(), 0..3).await;
@@ -31,8 +31,8 @@ pub async fn zombie_is_fenced(harness: &dyn Harness) {
     assert_eq!(world.end(first()), 4);
 }
 
-/// A lower epoch is refused, an equal one may be acquired again, one that was not acquired may not
-/// write.
+/// A lower leader epoch is rejected, an equal one may acquire the log again, and an epoch that has
+/// not acquired the log cannot write.
 pub async fn epochs_only_grow(harness: &dyn Harness) {
     let world = World::open(harness, 1).await;
     world.store.create(first(), "orders", SHARD).await.unwrap();
@@ -44,7 +44,7 @@ pub async fn epochs_only_grow(harness: &dyn Harness) {
     assert_eq!(lower, Err(StoreError::Fenced));
     let op = |end| append(first(), LeaderEpoch(5), end, &batch(1));
     world.store.submit(vec![op(0)]).await.unwrap();
-    // Queued before, so decided before the answer.
+    // This write is queued first, so it commits before `acquire` returns.
     let queued = world.store.submit(vec![op(1)]);
     let state = world.store.acquire(first(), LeaderEpoch(5)).await.unwrap();
     assert_eq!(state.bounds.end, 2);
@@ -59,8 +59,8 @@ pub async fn epochs_only_grow(harness: &dyn Harness) {
     assert_eq!(unknown, Err(StoreError::NotFound));
 }
 
-/// Another owner takes the shard while the first one is alive: what the first one had acknowledged
-/// is there, and nothing of it succeeds any more.
+/// A new owner takes the shard while the old one is alive. The old owner's acknowledged batches are
+/// present, and its later writes fail.
 pub async fn other_owner_fences(harness: &dyn Harness) {
     let old = World::with_log(harness).await;
     old.fill(first(), 0..5).await;
@@ -79,14 +79,14 @@ pub async fn other_owner_fences(harness: &dyn Harness) {
     new.store.submit(vec![op]).await.unwrap();
     assert_eq!(new.end(first()), 6);
     assert_eq!(new.read_all(first(), 5).await.len(), 1);
-    // The third finds what the second wrote, and nothing of the first one's late batch.
+    // A third owner finds the second one's batch, not the first one's late write.
     let third = World::open(harness, 3).await;
     assert_eq!(third.end(first()), 6);
     let found = third.read_all(first(), 5).await;
     assert_eq!(found[0].bytes, batch(5).stamp(5, LeaderEpoch(2)).to_bytes());
 }
 
-/// An owner below one that was there is refused.
+/// An owner epoch lower than an earlier one cannot open the shard.
 pub async fn lower_owner_is_refused(harness: &dyn Harness) {
     let world = World::open(harness, 5).await;
     let late = harness.broker();
@@ -105,7 +105,8 @@ pub async fn lower_owner_is_refused(harness: &dyn Harness) {
     assert_eq!(info.shard, SHARD);
 }
 
-/// What is not there is said to be not there; creation is idempotent.
+/// A missing log, a closed shard and an invalid trim each return their error; `create` is
+/// idempotent.
 pub async fn names_of_errors(harness: &dyn Harness) {
     let world = World::open(harness, 1).await;
     let missing = world.submit(first(), 0, &batch(1)).await;

@@ -1,4 +1,4 @@
-//! What the points share: batches, logs, one line per operation.
+//! Helpers that the test cases share: sample batches, log IDs and shorthands for store calls.
 
 use std::sync::Arc;
 
@@ -10,10 +10,10 @@ use crate::ids::{LeaderEpoch, LogId, OwnerEpoch, ShardId};
 use crate::record::batch::{Batch, HEADER_LEN};
 use crate::store::{Append, Bounds, Commit, LogStore, Op, StoreError, StoredBatch};
 
-/// A batch of `records` records in `bytes` bytes, all of it.
+/// A batch with a record count of `records` and a total size of `bytes`. `fill` seeds its body.
 ///
 /// # Panics
-/// Below 61 bytes.
+/// If `bytes` is less than the 61 bytes of a batch header.
 pub fn batch_of(records: u16, bytes: usize, timestamp_ms: i64, fill: u8) -> Batch {
     let body = bytes.checked_sub(HEADER_LEN).expect("a whole header");
     let mut out = BytesMut::with_capacity(bytes);
@@ -30,7 +30,7 @@ pub fn batch_of(records: u16, bytes: usize, timestamp_ms: i64, fill: u8) -> Batc
     out.put_i16(-1);
     out.put_i32(-1);
     out.put_i32(i32::from(records));
-    // Never alike, so that a swapped or shifted byte shows.
+    // Pseudo-random content, so that a swapped or shifted byte is detected.
     let mut state = u32::from(fill).wrapping_mul(0x9e37_79b9) | 1;
     for _ in 0..body {
         state ^= state << 13;
@@ -43,26 +43,26 @@ pub fn batch_of(records: u16, bytes: usize, timestamp_ms: i64, fill: u8) -> Batc
     Batch::parse(out.freeze()).unwrap()
 }
 
-/// A batch of one record in 100 bytes.
+/// A 100-byte batch of one record. `fill` is its timestamp and seeds its body.
 pub fn batch(fill: u8) -> Batch {
     batch_of(1, 100, i64::from(fill), fill)
 }
 
-/// One broker with shard 0 open, and shortcuts.
+/// One broker with shard 0 open, and shorthands for calls to its store.
 #[derive(Debug)]
 pub struct World<'a> {
     /// The harness.
     pub harness: &'a dyn Harness,
     /// The broker's store.
     pub store: Arc<dyn LogStore>,
-    /// The owner under which shard 0 is open.
+    /// The owner epoch with which shard 0 was opened.
     pub owner: OwnerEpoch,
 }
 
-/// The shard that most points use.
+/// The shard that most cases use.
 pub(super) const SHARD: ShardId = ShardId(0);
 
-/// A log of a topic with this number.
+/// The ID of a partition's log, with `topic` as the topic's UUID.
 pub(super) fn log(topic: u128, partition: u32) -> LogId {
     LogId {
         topic: Uuid::from_u128(topic),
@@ -70,12 +70,12 @@ pub(super) fn log(topic: u128, partition: u32) -> LogId {
     }
 }
 
-/// The log that most points use.
+/// The log that most cases use.
 pub(super) fn first() -> LogId {
     log(1, 0)
 }
 
-/// The first epoch of most points.
+/// The initial leader epoch in most cases.
 pub(super) const EPOCH: LeaderEpoch = LeaderEpoch(1);
 
 impl<'a> World<'a> {
@@ -95,7 +95,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// The same with one log, created and acquired.
+    /// A new broker with one log, created and acquired.
     pub async fn with_log(harness: &'a dyn Harness) -> Self {
         let world = Self::open(harness, 1).await;
         world.add(first()).await;
@@ -108,7 +108,7 @@ impl<'a> World<'a> {
         self.store.acquire(id, EPOCH).await.unwrap();
     }
 
-    /// Ends this broker and opens the shard as the next instance. `None` if it can't be killed.
+    /// Kills this broker and opens the shard as the next instance. `None` if it cannot be killed.
     pub async fn killed(self) -> Option<Self> {
         if !self.harness.kill(&self.store) {
             return None;
@@ -127,7 +127,7 @@ impl<'a> World<'a> {
         self.store.submit(vec![append(id, EPOCH, end, batch)])
     }
 
-    /// Appends one batch; returns the new end.
+    /// Appends one batch; returns the new log end offset.
     pub async fn append(&self, id: LogId, batch: &Batch) -> i64 {
         let end = self.end(id);
         self.submit(id, end, batch).await.unwrap();
@@ -146,7 +146,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Moves the start.
+    /// Advances the log start offset.
     pub async fn trim(&self, id: LogId, start: i64) -> Result<(), StoreError> {
         let epoch = EPOCH;
         let op = Op::Trim {
@@ -162,12 +162,12 @@ impl<'a> World<'a> {
         self.store.bounds(id).unwrap()
     }
 
-    /// The end of an open log.
+    /// The end offset of an open log.
     pub fn end(&self, id: LogId) -> i64 {
         self.bounds(id).end
     }
 
-    /// A read; where reads lag, one that has caught up.
+    /// Reads batches. If the store's reads may lag, reads twice so that the result is current.
     pub async fn read(
         &self,
         id: LogId,
@@ -176,7 +176,7 @@ impl<'a> World<'a> {
         upto: i64,
     ) -> Result<Vec<StoredBatch>, StoreError> {
         if self.store.caps().reads_lag {
-            // What it tells is checked by the second one.
+            // Ignore this result: the second read is the one that is checked.
             drop(self.store.read(id, from, max_bytes, upto).await);
         }
         self.store.read(id, from, max_bytes, upto).await
@@ -218,7 +218,7 @@ pub(super) fn append(id: LogId, epoch: LeaderEpoch, end: i64, batch: &Batch) -> 
     })
 }
 
-/// The bytes of all of `batches`.
+/// The bytes of each batch.
 pub(super) fn bytes_of(batches: &[StoredBatch]) -> Vec<Bytes> {
     batches.iter().map(|batch| batch.bytes.clone()).collect()
 }

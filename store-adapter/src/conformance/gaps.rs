@@ -1,4 +1,4 @@
-//! Logs of which compaction has left every so-manieth record.
+//! The test case for compaction: logs with offset gaps, in which only every n-th record remains.
 
 use std::sync::Arc;
 
@@ -13,21 +13,21 @@ use crate::store::{
     Wanted,
 };
 
-/// Bytes of a record.
+/// The size of a record, in bytes.
 const RECORD: usize = 10_000;
-/// Records of the batches, in turn.
+/// The record counts of successive batches, repeated in a cycle.
 const RECORDS: [u16; 8] = [1, 1, 2, 1, 5, 1, 3, 1];
-/// Batches at first.
+/// The initial number of batches.
 const BATCHES: usize = 80;
-/// What compaction is asked to reach: in the middle of a batch, and behind some files of a journal.
+/// The compaction limit. It is inside a batch, and far enough to span several journal files.
 const UPTO: i64 = 116;
 
-/// The time of a record: neither rising nor falling.
+/// A record's timestamp, deliberately not monotonic in its offset.
 fn time_of(offset: i64) -> i64 {
     1_000 + offset * 37 % 101
 }
 
-/// Keeps the records whose offsets can be divided by so much.
+/// A compaction filter that keeps the records whose offsets are multiples of this number.
 #[derive(Debug, Clone, Copy)]
 struct Every(i64);
 
@@ -58,11 +58,11 @@ fn header_of(batch: &StoredBatch) -> BatchHeader {
     BatchHeader::read(&batch.bytes).unwrap()
 }
 
-/// The first log, what was appended to it, and what was asked of it since.
+/// The log under test, with a model of the appends, compactions and trims applied to it.
 struct Sifted<'a> {
     world: World<'a>,
     sent: Vec<StoredBatch>,
-    /// What the sieve was asked to keep of what ends below [`UPTO`].
+    /// The divisor of the last [`Every`] filter, applied to the batches that end below [`UPTO`].
     every: i64,
     start: i64,
 }
@@ -112,7 +112,7 @@ impl<'a> Sifted<'a> {
         done.unwrap()
     }
 
-    /// What is there of what was sent.
+    /// The appended batches that should remain.
     fn expected(&self) -> Vec<StoredBatch> {
         let mut expected = Vec::new();
         let sent = self.sent.iter();
@@ -141,7 +141,7 @@ impl<'a> Sifted<'a> {
         assert_eq!(self.world.bounds(first()), bounds);
         let watch = self.world.store.watch(first()).unwrap();
         assert_eq!(*watch.borrow(), bounds);
-        // What was last of a part may be there without records.
+        // The last batch of a compacted part may remain as an empty batch.
         let found = self.world.read_all(first(), self.start).await;
         let with_records = found
             .iter()
@@ -160,7 +160,7 @@ impl<'a> Sifted<'a> {
         self.check_pieces(&found).await;
     }
 
-    /// From each offset what is there, or else the next batch that is.
+    /// A read from any offset returns the batch that contains it, or else the next remaining batch.
     async fn check_reads(&self, found: &[StoredBatch]) {
         let Bounds { start, end } = self.world.bounds(first());
         for from in start..end {
@@ -211,7 +211,7 @@ impl<'a> Sifted<'a> {
         }
     }
 
-    /// Pieces have no gaps, and end with batches.
+    /// Pieces are contiguous, and each ends at a batch's last offset.
     async fn check_pieces(&self, found: &[StoredBatch]) {
         let Bounds { start, end } = self.world.bounds(first());
         for from in start..=end {
@@ -263,7 +263,7 @@ fn keeping(every: i64, epoch: LeaderEpoch) -> Rewrite {
     }
 }
 
-/// As `assert_eq`, without telling all the bytes.
+/// Like `assert_eq`, but prints only offsets instead of all the bytes.
 fn assert_same(found: &[StoredBatch], expected: &[StoredBatch]) {
     let short = |batches: &[StoredBatch]| -> Vec<(i64, i64)> {
         let ranges = batches.iter().map(|b| (b.base_offset, b.last_offset));
@@ -273,7 +273,7 @@ fn assert_same(found: &[StoredBatch], expected: &[StoredBatch]) {
     assert!(found == expected, "unexpected batches: {:?}", short(found));
 }
 
-/// How many of `batches` have at most so many bytes together.
+/// How many leading batches fit into `limit` bytes.
 fn fitting(batches: &[StoredBatch], limit: usize) -> usize {
     let mut bytes = 0;
     let fits = batches.iter().take_while(|batch| {
@@ -283,9 +283,10 @@ fn fitting(batches: &[StoredBatch], limit: usize) -> usize {
     fits.count()
 }
 
-/// Compaction leaves every third record, then every ninetieth: reads from each offset find it, or
-/// the next one that is left; times, pieces and bounds fit what is there. All of it outlives a
-/// closing, a kill and a power cut; the start may come to lie in a gap, and the log goes on.
+/// Compacts a log to every third record, then to every ninetieth. A read from any offset returns
+/// that record or the next remaining one, and timestamps, pieces and bounds match the remaining
+/// batches. The result survives reopening, a kill and a power cut. The log can then be trimmed into
+/// a gap and appended to.
 pub async fn gaps(harness: &dyn Harness) {
     let mut log = Sifted::filled(harness).await;
     let older = keeping(3, LeaderEpoch(EPOCH.0 - 1));
@@ -308,7 +309,7 @@ pub async fn gaps(harness: &dyn Harness) {
     let done = log.sift(90).await;
     assert!(done.bytes_after < done.bytes_before / 10, "{done:?}");
     log.check().await;
-    // What is gone is gone: nothing is left to be done.
+    // Repeating the compaction removes nothing more.
     let again = log.sift(90).await;
     assert_eq!(again.bytes_after, again.bytes_before);
     log.check().await;

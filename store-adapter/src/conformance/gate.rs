@@ -1,5 +1,5 @@
-//! A volume that can be shut like a killed process, that counts the syncs of the store's files, and
-//! that fails when it is told to.
+//! A fault-injecting volume wrapper. It simulates a killed process, fails chosen file operations,
+//! and counts the syncs of *data files*: journal files and sled's `db`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,7 +14,7 @@ use crate::volume::{
     DirEntry, FileRange, Space, Volume, VolumeError, VolumeFile, VolumeFuture, VolumePath,
 };
 
-/// One broker's way to a volume. Once shut, no step does anything or ever answers.
+/// One broker's view of a volume. After [`GateVolume::shut`], every new operation hangs forever.
 #[derive(Debug, Clone)]
 pub struct GateVolume {
     inner: Arc<dyn Volume>,
@@ -29,25 +29,25 @@ struct Gate {
     full: AtomicBool,
     after_sync: Mutex<Option<BoxFuture<'static, ()>>>,
     told: Mutex<Option<Told>>,
-    /// The step that was to stop has come.
+    /// Cancelled when the scheduled stop is reached.
     stopped: CancellationToken,
-    /// What waits there, and all that comes, fails.
+    /// Cancelled to make the stopped operations, and all later ones, fail.
     ended: CancellationToken,
 }
 
-/// A step that is not to go well.
+/// A scheduled fault.
 #[derive(Debug, Clone, Copy)]
 struct Told {
-    /// Steps before it.
+    /// The number of operations to let through first.
     left: u64,
     what: Outcome,
 }
 
 #[derive(Debug, Clone, Copy)]
 enum Outcome {
-    /// It fails, undone or, `behind`, done all the same.
+    /// The operation fails; if `behind`, only after it was applied.
     Fail { fault: StepFault, behind: bool },
-    /// It waits for the end, and so do all that come behind it.
+    /// This operation and all later ones block until [`GateVolume::end`].
     Stop,
 }
 
@@ -78,7 +78,7 @@ impl Gate {
         }
     }
 
-    /// Counts a step, and says what becomes of it, if it is the one.
+    /// Counts an operation, and returns the scheduled fault if it is due.
     fn told(&self) -> Option<Outcome> {
         let mut waiting = self.told.lock();
         let told = waiting.as_mut()?;
@@ -100,7 +100,7 @@ fn failed(fault: StepFault) -> VolumeError {
 }
 
 impl GateVolume {
-    /// A way to `inner`; `syncs` counts the syncs of files that batches are in.
+    /// Wraps `inner`; `syncs` counts the syncs of data files.
     pub fn new(inner: Arc<dyn Volume>, syncs: Arc<AtomicU64>) -> Self {
         let gate = Gate {
             syncs,
@@ -112,59 +112,59 @@ impl GateVolume {
         }
     }
 
-    /// Whether syncs of files that batches are in fail from now on.
+    /// Sets whether syncs of data files fail from now on.
     pub fn fail_syncs(&self, fail: bool) {
         self.gate.fail_syncs.store(fail, Ordering::SeqCst);
     }
 
-    /// Whether it says from now on that nothing is free.
+    /// Sets whether the volume reports zero free space from now on.
     pub fn fill(&self, full: bool) {
         self.gate.full.store(full, Ordering::SeqCst);
     }
 
-    /// What is done once, between the next sync of a file that batches are in and its answer.
+    /// Runs `work` once, after the next sync of a data file but before that sync returns.
     pub fn after_sync(&self, work: BoxFuture<'static, ()>) {
         *self.gate.after_sync.lock() = Some(work);
     }
 
-    /// Behind so many steps one fails, undone or, `behind`, done all the same.
+    /// Lets `left` operations through and fails the next; if `behind`, only after applying it.
     pub fn fail_at(&self, left: u64, fault: StepFault, behind: bool) {
         let what = Outcome::Fail { fault, behind };
         *self.gate.told.lock() = Some(Told { left, what });
     }
 
-    /// Behind so many steps nothing is done any more: what is there is what a killed process left.
+    /// Lets `left` operations through and blocks the rest, leaving the files as a kill would.
     pub fn stop_at(&self, left: u64) {
         let what = Outcome::Stop;
         *self.gate.told.lock() = Some(Told { left, what });
     }
 
-    /// Forgets what it was told, if that has not come.
+    /// Cancels the scheduled fault, if it has not been triggered yet.
     pub fn go_on(&self) {
         *self.gate.told.lock() = None;
     }
 
-    /// Whether what it was told has come, or it was told nothing.
+    /// Whether no fault is pending: it was triggered, or none was scheduled.
     pub fn has_come(&self) -> bool {
         self.gate.told.lock().is_none()
     }
 
-    /// Whether the step has come that stops everything.
+    /// Whether the stop scheduled by [`Self::stop_at`] was reached.
     pub fn has_stopped(&self) -> bool {
         self.gate.stopped.is_cancelled()
     }
 
-    /// Completes when the step has come that stops everything.
+    /// Completes when the stop scheduled by [`Self::stop_at`] is reached.
     pub async fn stopped(&self) {
         self.gate.stopped.cancelled().await;
     }
 
-    /// Lets what was stopped end, by a failure.
+    /// Releases the stopped operations, which fail with an I/O error.
     pub fn end(&self) {
         self.gate.ended.cancel();
     }
 
-    /// Shuts it: the broker is dead.
+    /// Simulates the broker's death: every later operation hangs forever.
     pub fn shut(&self) {
         self.gate.shut.store(true, Ordering::SeqCst);
     }

@@ -1,8 +1,9 @@
-//! The suite that every store passes: public async functions over a [`Harness`], one per point of
-//! the `LogStore` contract. [`points`] is the list of them.
+//! The conformance suite that every store must pass. Each test case (a *point*) is a public async
+//! function over a [`Harness`], and checks one part of the `LogStore` contract. [`points`] lists
+//! them.
 //!
-//! A store that cannot do something (outlive a kill, a power cut) says so in its harness, and the
-//! points that need it return at once.
+//! If a harness reports that it cannot simulate a kill or a power cut, the cases that need one
+//! return early.
 
 #![allow(
     clippy::unwrap_used,
@@ -32,49 +33,49 @@ pub use fixture::{World, batch, batch_of};
 use crate::runtime::Env;
 use crate::store::LogStore;
 
-/// A store under test, with the storage below it.
+/// A store under test, with its underlying storage.
 pub trait Harness: Send + Sync + Debug {
     /// The environment that the stores run in.
     fn env(&self) -> Env;
 
-    /// A further broker's handle on the same storage, with no shard open.
+    /// A new broker's handle on the same storage, with no shard open.
     fn broker(&self) -> Arc<dyn LogStore>;
 
-    /// Ends a broker as kill -9 does: nothing of it happens any more, the page cache survives.
-    /// `false` when that can't be done.
+    /// Simulates `kill -9` of a broker: it does no more I/O, but the page cache survives. Returns
+    /// `false` if unsupported.
     fn kill(&self, store: &Arc<dyn LogStore>) -> bool;
 
-    /// Cuts the power of all brokers; what was not synced may be lost. `false` when that can't be
-    /// done.
+    /// Simulates a power cut on all brokers; unsynced data may be lost. Returns `false` if
+    /// unsupported.
     fn power_cut(&self, seed: u64) -> bool;
 
-    /// Commits that were made durable so far, by syncs of the store's files or what stands for
-    /// them; `None` for a store without.
+    /// The number of syncs of the store's data files so far, or of their equivalent. `None` if the
+    /// store has neither.
     fn syncs(&self) -> Option<u64>;
 }
 
-/// Whether the points run at the sizes of the list: `FENCEPOST_CONFORMANCE=full`.
+/// Whether the cases run at full size: `FENCEPOST_CONFORMANCE=full`.
 pub fn full() -> bool {
     std::env::var("FENCEPOST_CONFORMANCE").is_ok_and(|size| size == "full")
 }
 
-/// The size of the list, or a smaller one.
+/// Returns `size` in a full-size run, and `small` otherwise.
 pub fn full_or<T>(size: T, small: T) -> T {
     if full() { size } else { small }
 }
 
-/// One point of the list, or a part of one.
+/// One test case of the suite.
 #[derive(Clone, Copy)]
 pub struct Point {
-    /// Its number in the list of `docs/store-conformance.md`; 0 for what the list does not name.
+    /// The number of its requirement in `docs/store-conformance.md`; 0 if it is not listed there.
     pub number: u8,
-    /// The function.
+    /// The name of its function.
     pub name: &'static str,
-    /// Runs it over a fresh harness; panics where the store fails.
+    /// Runs it on a fresh harness; panics if the store fails it.
     pub run: Run,
 }
 
-/// How a point is run: a future on the runtime that polls it.
+/// A test case's function. Its future runs on the caller's runtime.
 pub type Run = for<'a> fn(&'a dyn Harness) -> Pin<Box<dyn Future<Output = ()> + 'a>>;
 
 impl Debug for Point {
@@ -83,7 +84,7 @@ impl Debug for Point {
     }
 }
 
-/// The suite. Every function is a point of its own; the numbers are those of the list.
+/// All test cases. Several may share a requirement number.
 pub fn points() -> Vec<Point> {
     macro_rules! points {
         ($($number:literal $module:ident::$name:ident,)*) => {

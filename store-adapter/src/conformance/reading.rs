@@ -1,4 +1,4 @@
-//! Reading: floor, limits, times, what readers see beside a writer.
+//! Test cases for reads: offset lookup, size limits, timestamps, and reads concurrent with writes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -7,7 +7,7 @@ use super::Harness;
 use super::fixture::{EPOCH, World, append, batch, batch_of, first, log};
 use crate::store::{Bounds, StoreError, Wanted};
 
-/// An offset within a batch gives that batch; the end gives nothing, beyond it an error.
+/// A read returns the batch containing its offset, nothing at the log end, and an error past it.
 pub async fn floor(harness: &dyn Harness) {
     let world = World::with_log(harness).await;
     for fill in 0..10 {
@@ -28,7 +28,7 @@ pub async fn floor(harness: &dyn Harness) {
     assert_eq!(unknown, Err(StoreError::NotFound));
 }
 
-/// A limit below a batch's size returns that batch whole; otherwise the limit holds.
+/// `read` returns the first batch even if it exceeds the size limit, and otherwise obeys the limit.
 pub async fn small_limit_returns_one_batch(harness: &dyn Harness) {
     let world = World::with_log(harness).await;
     for fill in 0..20 {
@@ -47,7 +47,7 @@ pub async fn small_limit_returns_one_batch(harness: &dyn Harness) {
     }
 }
 
-/// A limit that holds even for the first batch.
+/// `read_within` applies the size limit even to the first batch.
 pub async fn limit_within(harness: &dyn Harness) {
     let world = World::with_log(harness).await;
     for fill in 0..4 {
@@ -74,7 +74,7 @@ pub async fn limit_within(harness: &dyn Harness) {
         }
         let found = store.read_within(first(), from, limit, i64::MAX).await;
         assert_eq!(found.unwrap().len(), count, "{from} {limit}");
-        // The same to who only passes it on, whether it was read lately or not.
+        // `pass_on` obeys the same limits, whether or not the batches were read recently.
         for (within, least) in [(true, 0), (false, 1), (true, 0), (false, 1)] {
             let wanted = Wanted {
                 from,
@@ -92,7 +92,7 @@ pub async fn limit_within(harness: &dyn Harness) {
     assert_eq!(world.store.read_within(first(), 7, 1, i64::MAX).await, out);
 }
 
-/// Nothing at or behind `upto` is returned.
+/// No batch at or after `upto` is returned.
 pub async fn upto_hides(harness: &dyn Harness) {
     let world = World::with_log(harness).await;
     world.fill(first(), 0..10).await;
@@ -104,14 +104,14 @@ pub async fn upto_hides(harness: &dyn Harness) {
     assert_eq!(behind, Ok(Vec::new()));
 }
 
-/// The first batch in offset order with a timestamp at or behind the asked one.
+/// `find_time` returns the first batch, in offset order, with a timestamp at or after the target.
 pub async fn times(harness: &dyn Harness) {
     let world = World::with_log(harness).await;
     let none = world.store.find_time(first(), 0, 0).await;
     assert_eq!(none, Ok(None));
     let stamps = [50, 10, 70, 20, 70, 90, 30, 60];
     for (fill, stamp) in (0..).zip(stamps) {
-        // Large enough for the batches to be spread over several places.
+        // Large enough that the store does not keep all batches in one unit.
         world
             .append(first(), &batch_of(1, 40_000, stamp, fill))
             .await;
@@ -133,7 +133,7 @@ pub async fn times(harness: &dyn Harness) {
     }
 }
 
-/// The time of an append is kept beside the batch.
+/// A batch's append time is stored with it and survives reopening.
 pub async fn append_time(harness: &dyn Harness) {
     let world = World::with_log(harness).await;
     world.fill(first(), 0..5).await;
@@ -146,7 +146,7 @@ pub async fn append_time(harness: &dyn Harness) {
     assert_eq!(times(world.read_all(first(), 0).await), expected);
 }
 
-/// Readers beside appends, trims and a deletion see whole, committed, contiguous batches only.
+/// During appends, trims and a deletion, a reader sees only whole, committed, contiguous batches.
 pub async fn readers_see_committed_prefixes(harness: &dyn Harness) {
     let world = World::with_log(harness).await;
     let done = Arc::new(AtomicBool::new(false));
@@ -170,7 +170,7 @@ pub async fn readers_see_committed_prefixes(harness: &dyn Harness) {
                     }
                 }
                 Err(StoreError::OutOfRange { start, .. }) => next = next.max(start),
-                // The deletion at the end.
+                // The test deletes the topic at the end.
                 Err(StoreError::NotFound) => break,
                 Err(error) => panic!("{error}"),
             }
@@ -194,7 +194,7 @@ pub async fn readers_see_committed_prefixes(harness: &dyn Harness) {
     assert!(seen.load(Ordering::SeqCst) > 0);
 }
 
-/// A watcher that looks and then waits never misses an end.
+/// A watcher that checks the bounds and then waits never misses a change of the log end offset.
 pub async fn watch_loses_no_wakeup(harness: &dyn Harness) {
     let world = World::with_log(harness).await;
     let mut watch = world.store.watch(first()).unwrap();

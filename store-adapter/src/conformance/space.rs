@@ -1,12 +1,12 @@
-//! Trimming, deleting, shards.
+//! Test cases for trims, deletion, log sizes and shard isolation.
 
 use super::Harness;
 use super::fixture::{EPOCH, SHARD, World, append, batch, batch_of, first, log};
 use crate::ids::ShardId;
 use crate::store::{Bounds, Piece, StoreError};
 
-/// Reads below the new start are out of range at once; a trim never goes back; one to the end
-/// keeps the end. All of it outlives a reopening.
+/// After a trim, reads below the log start offset fail immediately. The start never moves back, and
+/// a trim of the whole log keeps its end offset. All of this survives reopening.
 pub async fn trim(harness: &dyn Harness) {
     let mut world = World::with_log(harness).await;
     world.fill(first(), 0..10).await;
@@ -33,7 +33,7 @@ pub async fn trim(harness: &dyn Harness) {
     world.assert_fills(first(), 10, 10..12).await;
 }
 
-/// A deleted log is gone with all it held; a topic of the same name is another one.
+/// Deleting a topic removes its logs and their data; a recreated log starts empty.
 pub async fn delete_and_create_again(harness: &dyn Harness) {
     let world = World::with_log(harness).await;
     let kept = log(2, 0);
@@ -57,7 +57,7 @@ pub async fn delete_and_create_again(harness: &dyn Harness) {
     let world = world.reopened().await;
     gone(&world).await;
     world.assert_fills(kept, 0, 0..5).await;
-    // The same id again: nothing of the older log shows, now or after a reopening.
+    // Recreate the same ID: no old batch may appear, before or after reopening.
     world.add(first()).await;
     assert_eq!(world.bounds(first()), Bounds::default());
     world.fill(first(), 20..23).await;
@@ -66,7 +66,7 @@ pub async fn delete_and_create_again(harness: &dyn Harness) {
     world.assert_fills(first(), 0, 20..23).await;
 }
 
-/// Shards open, close and fence apart from one another.
+/// Shards are opened and fenced independently of one another.
 pub async fn shards_are_apart(harness: &dyn Harness) {
     let world = World::with_log(harness).await;
     let other = log(2, 0);
@@ -91,8 +91,8 @@ pub async fn shards_are_apart(harness: &dyn Harness) {
     assert_eq!((list.len(), list[0].shard), (1, SHARD));
 }
 
-/// Pieces cover the log from where they are asked for, in order, with their bytes and times; the
-/// size falls with a trim.
+/// Pieces cover the log contiguously from the requested offset, with the right sizes and
+/// timestamps. A trim reduces the log's size.
 pub async fn pieces_and_sizes(harness: &dyn Harness) {
     let mut world = World::with_log(harness).await;
     assert_eq!(world.store.pieces(first(), 0, 1).await, Ok(Vec::new()));
@@ -136,7 +136,7 @@ pub async fn pieces_and_sizes(harness: &dyn Harness) {
     assert_eq!(out, Err(StoreError::OutOfRange { start: 30, end: 60 }));
 }
 
-/// They cover what the pieces do, and have as many bytes or more: the first may begin before.
+/// Asserts that `parts` cover the range and bytes of `pieces`. The first part may begin earlier.
 fn assert_parts(parts: &[Piece], pieces: &[Piece]) {
     let ends = |all: &[Piece]| (all[0].base, all[all.len() - 1].last);
     assert!(ends(parts).0 <= ends(pieces).0, "{parts:?}");
@@ -150,7 +150,7 @@ fn assert_parts(parts: &[Piece], pieces: &[Piece]) {
     assert!(bytes(parts) >= bytes(pieces), "{parts:?}");
 }
 
-/// Much is written and trimmed; what is live stays readable, also from closed files.
+/// After many writes and trims, the remaining batches stay readable, including from closed files.
 pub async fn space_is_given_back(harness: &dyn Harness) {
     let mut world = World::with_log(harness).await;
     let slow = log(3, 0);
@@ -186,7 +186,7 @@ pub async fn space_is_given_back(harness: &dyn Harness) {
     }
 }
 
-/// What is known at once, and the part before that by its pieces.
+/// The log's full size: its reported size plus the pieces before the offset where that begins.
 async fn size_of(world: &World<'_>) -> u64 {
     let size = world.store.size(first()).unwrap();
     let start = world.store.bounds(first()).unwrap().start;
