@@ -1,65 +1,65 @@
-//! Deliberate faults for the simulation to find. Without the cargo feature `planted-faults`
-//! every question is answered by a constant `false` and the code behind it is not compiled in.
+//! Deliberate bugs that prove that the simulation's checks can fail. Without the cargo feature
+//! `planted-faults`, every check is a constant `false` and the faulty code is compiled out.
 
 /// One deliberate fault. Each names the rule that it breaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Fault {
-    /// The dedupe window takes a batch when it is queued, not when it is durable.
+    /// The deduplication window records a batch when it is queued, before it is durable.
     WindowBeforeCommit,
-    /// A duplicate of a queued batch is answered before that batch is durable.
+    /// A duplicate of a queued batch is acknowledged before that batch is durable.
     DuplicateEarly,
-    /// The shard's claim is not read after the fdatasync.
+    /// The shard's ownership is not checked after the fdatasync.
     NoClaimCheck,
-    /// A take-over sweeps lower tickets only once.
+    /// A takeover removes the temporary files of earlier owners only once instead of twice.
     NoSecondSweep,
     /// A producer snapshot is used without finding its last batch in the log.
     SnapshotUnchecked,
-    /// A directory is not fsynced after a file appeared in it.
+    /// A directory is not fsynced after a file is created in it.
     DirectoryNotSynced,
-    /// Who shares a directory's sync does not wait for it. Found by the tests of owned files.
+    /// A caller does not wait for a shared directory sync. The tests of owned files detect it.
     SyncNotAwaited,
-    /// A file whose name may be used again is unlinked without an intent. Found by the tests of
-    /// owned files.
+    /// A file whose name may be reused is unlinked without first writing an intent file. The tests
+    /// of owned files detect it.
     RemovalNotAnnounced,
-    /// Recovery publishes a tail that it read but did not fdatasync.
+    /// Recovery exposes a journal tail that it read but did not fdatasync.
     TailNotSynced,
-    /// Producer ids of a block are handed out before the block's end is durable.
+    /// Producer IDs are handed out before their block's reservation is durable.
     BlockBeforeDurable,
-    /// A committed offset is answered before the group's file is replaced.
+    /// An offset commit is acknowledged before the group's file is replaced.
     OffsetBeforeDurable,
     /// The file of a group is not read when its slot is taken over.
     OffsetsNotRead,
-    /// A partition that is opened does not replay its log.
+    /// A partition does not replay its log when it is opened.
     WindowNotReplayed,
-    /// A new session raises the epoch and does not abort what is open.
+    /// A new producer session bumps the epoch without aborting the open transaction.
     RejoinWithoutAbort,
     /// The first batch of a transaction on a partition is not verified.
     NotVerified,
-    /// A transaction's state is answered before the slot is replaced.
+    /// A transaction state change is acknowledged before the slot's file is replaced.
     PrepareBeforeDurable,
-    /// A marker is appended whatever the number of the transaction.
+    /// A marker is appended even if the partition has already ended that transaction.
     MarkerRepeated,
-    /// A journal file that was written anew takes the old one's place before it is durable.
+    /// A rewritten journal file replaces the old one before it is durable.
     DraftNotSynced,
-    /// A file that takes the place of several leaves out what they have.
+    /// Merging journal files drops their batches.
     JoinedNotWhole,
-    /// Staged offsets are not in the file of their group.
+    /// Staged transactional offsets are not written to their group's file.
     StagedInMemory,
-    /// A fence refuses the marker that ends what the fenced session left open.
+    /// A fence rejects the marker that ends the fenced session's open transaction.
     FenceJudgesMarkers,
-    /// What is owed by a broker that has no queue entry for it counts as confirmed.
+    /// A pending marker whose queue entry is missing counts as written.
     OwedDropped,
-    /// The next transaction of an id begins before other brokers have ended the last one.
+    /// An ID's next transaction begins before other brokers have written the last one's markers.
     GateLeftOut,
-    /// Inspection shows a slot that is not read yet as if it were empty.
+    /// Inspection shows a slot that has not been loaded yet as empty.
     UnreadShown,
-    /// Inspection shows a transaction as ended that other brokers have not ended yet.
+    /// Inspection shows a transaction as complete while markers are pending on other brokers.
     OwedNotShown,
-    /// Compaction keeps what it should leave out, and leaves out the newest record of a key.
+    /// Compaction keeps a key's older records and removes its newest.
     NewestNotKept,
-    /// An administrator's marker is taken without asking the coordinators at other brokers.
+    /// An administrator's marker is accepted without querying the coordinators on other brokers.
     OthersNotAsked,
-    /// A member hears its assignment before what was accepted of the generation before is durable.
+    /// A member receives its assignment before the previous generation's commits are durable.
     SyncBeforeDurable,
 }
 
@@ -121,8 +121,8 @@ mod active {
         static FLAW: Cell<Option<Flaw>> = const { Cell::new(None) };
     }
 
-    /// Plants `fault` (or none) for everything that runs on this thread. The simulation is
-    /// single-threaded, so one thread is one world.
+    /// Enables `fault` (or none) on this thread. The simulation is single-threaded, so this covers
+    /// exactly one simulated cluster.
     pub fn plant(fault: Option<Fault>) {
         PLANTED.with(|planted| planted.set(fault));
     }

@@ -1,5 +1,5 @@
-//! A volume over another one, which is only read: what a process would find and do there, without
-//! doing it.
+//! A copy-on-write volume for dry runs. Reads fall through to the underlying volume, and all
+//! changes stay in memory.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,23 +12,23 @@ use super::{
     VolumePath,
 };
 
-/// Largest file of the volume below that is written to, bytes: it is held in memory from then on.
+/// Maximum size in bytes of an underlying file that can be changed, which copies it into memory.
 const WRITTEN_MAX: u64 = 64 << 20;
 
 type Handle = Arc<dyn VolumeFile>;
 
-/// The volume below with what was changed over it, in memory.
+/// An underlying volume that is never modified, with an in-memory layer of changes.
 #[derive(Debug)]
 pub struct Overlay {
     below: Arc<dyn Volume>,
-    /// Files that were made or written.
+    /// Files that were created or modified.
     over: MemoryVolume,
-    /// What is no longer seen of the volume below: unlinked, renamed, or replaced and unlinked.
+    /// Paths that are hidden in the underlying volume, because they were removed or renamed.
     gone: Mutex<BTreeSet<VolumePath>>,
 }
 
 impl Overlay {
-    /// Nothing is changed yet.
+    /// An overlay of `below` with no changes.
     pub fn new(below: Arc<dyn Volume>) -> Self {
         Self {
             below,
@@ -41,7 +41,7 @@ impl Overlay {
         self.gone.lock().contains(path)
     }
 
-    /// A file of the volume below, if it is still seen.
+    /// Opens an underlying file, unless it is hidden.
     async fn open_below(&self, path: &VolumePath) -> Result<Handle, VolumeError> {
         if self.is_gone(path) {
             return Err(not_found(path));
@@ -50,7 +50,7 @@ impl Overlay {
         Ok(Arc::new(Below(file)))
     }
 
-    /// The names below, if the directory is still seen.
+    /// Lists an underlying directory, without its hidden entries.
     async fn list_below(&self, dir: &VolumePath) -> Result<Vec<DirEntry>, VolumeError> {
         if self.is_gone(dir) {
             return Err(not_found(dir));
@@ -60,7 +60,7 @@ impl Overlay {
         Ok(names)
     }
 
-    /// Makes the directory of `path` in memory, if there is one below.
+    /// Creates the parent of `path` in memory, if it exists in the underlying volume.
     async fn make_parent(&self, path: &VolumePath) -> Result<(), VolumeError> {
         let dir = path.parent();
         match self.list_below(&dir).await {
@@ -70,7 +70,7 @@ impl Overlay {
         }
     }
 
-    /// Makes `path` a file in memory with the content that it has below.
+    /// Copies an underlying file into memory.
     async fn lift(&self, path: &VolumePath) -> Result<(), VolumeError> {
         let file = self.open_below(path).await?;
         let len = file.size().await?;
@@ -205,12 +205,12 @@ impl Volume for Overlay {
     }
 }
 
-/// A file of the volume below.
+/// A file of the underlying volume.
 #[derive(Debug)]
 struct Below(Handle);
 
 impl VolumeFile for Below {
-    /// Whatever it is: it was opened for reading.
+    /// Cannot modify the file, which was opened read-only.
     fn write_at<'a>(&'a self, offset: u64, parts: &'a [Bytes]) -> VolumeFuture<'a, ()> {
         self.0.write_at(offset, parts)
     }

@@ -1,4 +1,4 @@
-//! A part of an open file, sent to a socket without being read into memory.
+//! Zero-copy sending of a file's byte range to a socket, with `sendfile`.
 
 use std::borrow::Borrow;
 use std::io;
@@ -10,8 +10,7 @@ use bytes::Bytes;
 use rustix::buffer::spare_capacity;
 use rustix::io::Errno;
 
-/// A part of an open file. It holds the file open: what is renamed over the name, or unlinks it,
-/// changes nothing here.
+/// A byte range of an open file. It keeps the file open, so a rename or unlink does not affect it.
 #[derive(Debug, Clone)]
 pub struct FileRange {
     file: Arc<OpenFile>,
@@ -23,8 +22,8 @@ pub struct FileRange {
 #[derive(Debug)]
 pub(super) struct OpenFile {
     pub(super) fd: OwnedFd,
-    /// Whether something of it could not be sent: then there are no more parts of it, and whoever
-    /// reads it finds out what is wrong.
+    /// Set when a send fails because of the file. No more ranges are created then, so callers fall
+    /// back to ordinary reads, which report the problem.
     failed: AtomicBool,
 }
 
@@ -46,22 +45,21 @@ impl FileRange {
         })
     }
 
-    /// Bytes that are left.
+    /// The number of bytes not yet sent.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether nothing is left.
+    /// Whether all bytes have been sent.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// Sends as much as a socket that does not block takes at once, and leaves the rest. Blocks
-    /// while the disk is read: never on an async worker.
+    /// Sends as many bytes as the non-blocking `socket` accepts, and advances the range. It blocks
+    /// on disk reads, so never call it on an async worker.
     ///
     /// # Errors
-    /// What the system says of the socket or of the file; `UnexpectedEof` where the file is shorter
-    /// than the part.
+    /// Any socket or file error; `UnexpectedEof` if the file ends before the range does.
     #[cfg(target_os = "linux")]
     pub fn send(&mut self, socket: BorrowedFd<'_>) -> io::Result<usize> {
         let sent = loop {
@@ -76,16 +74,16 @@ impl FileRange {
         Ok(sent)
     }
 
-    /// As on a system that cannot: nothing is made there that could be sent.
+    /// Always fails. Ranges are created only on Linux.
     #[cfg(not(target_os = "linux"))]
     pub fn send(&mut self, _socket: BorrowedFd<'_>) -> io::Result<usize> {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Reads what is left, for a file that the system cannot send from. Blocks.
+    /// Reads the unsent bytes, as a fallback for files that `sendfile` does not support. Blocks.
     ///
     /// # Errors
-    /// What the system says; `UnexpectedEof` where the file is shorter than the part.
+    /// Any read error; `UnexpectedEof` if the file ends before the range does.
     pub fn read(&self) -> io::Result<Bytes> {
         let mut rest = self.clone();
         let mut buffer: Vec<u8> = Vec::new();
@@ -93,7 +91,7 @@ impl FileRange {
         while !rest.is_empty() {
             match rustix::io::pread(&self.file.fd, spare_capacity(&mut buffer), rest.offset) {
                 Err(Errno::INTR) => {}
-                // The allocator may have given more room than was asked for.
+                // The buffer's capacity, and so the read, may exceed the range.
                 read => rest.take(read?.min(rest.len))?,
             }
         }
@@ -101,7 +99,7 @@ impl FileRange {
         Ok(Bytes::from(buffer))
     }
 
-    /// Reads all of `ranges` ahead at once, unless the last one is in the page cache.
+    /// Starts read-ahead for all `ranges`, unless the last one is in the page cache.
     pub fn read_ahead_if_cold(ranges: impl DoubleEndedIterator<Item = impl Borrow<Self>> + Clone) {
         if ranges
             .clone()
@@ -125,13 +123,13 @@ impl FileRange {
         false
     }
 
-    /// Has the system begin to read it into memory, and does not wait for that. May block while
-    /// the disk is busy: never on an async worker.
+    /// Starts loading the range into the page cache, without waiting for it. It may block on a busy
+    /// disk, so never call it on an async worker.
     pub fn read_ahead(&self) {
         #[cfg(target_os = "linux")]
         if let len @ Some(_) = std::num::NonZeroU64::new(self.len as u64) {
             let soon = rustix::fs::Advice::WillNeed;
-            // Advice only: the read itself says what is wrong.
+            // This is only a hint; the actual read reports any error.
             rustix::fs::fadvise(&self.file.fd, self.offset, len, soon).unwrap_or_default();
         }
     }
@@ -191,7 +189,7 @@ mod tests {
             .collect();
         let open = file(&volume, "a", &content);
         let mut range = open.range(1000, content.len() - 1000).unwrap();
-        // The name is another's by then, and then nobody's.
+        // The range survives the replacement and removal of its file.
         file(&volume, "b", b"other");
         let path = |name| VolumePath::root().join(name);
         block_on(volume.rename(&path("b"), &path("a"))).unwrap();
@@ -231,7 +229,7 @@ mod tests {
         let mut received = Vec::new();
         far.read_to_end(&mut received).unwrap();
         assert_eq!(received, b"6789");
-        // From then on it is read.
+        // Callers must now fall back to reading the file.
         assert_eq!(open.range(0, 4), None);
     }
 
@@ -246,7 +244,7 @@ mod tests {
         drop(far);
         let error = range.send(near.as_fd()).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::BrokenPipe);
-        // That is not the file's fault.
+        // A socket error does not disable ranges for the file.
         assert!(open.range(0, 4).is_some());
     }
 }

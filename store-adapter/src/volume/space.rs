@@ -1,8 +1,8 @@
-//! Whether the volume is full, as those who write find out; said once when it begins and ends.
-//! Syncs are counted on the way.
+//! Disk-full handling: detects a full volume from failed writes, and logs when that state begins
+//! and ends. The same wrapper counts syncs.
 //!
-//! What appends leave free, others may fill. So some of it is held in a file, which is given up
-//! when something is to be deleted on a volume without space, and taken again when there is some.
+//! Appends leave a reserve free, but other writers can fill it. Additional space is therefore held
+//! in a *reserve file*, which is released when a deletion needs space and recreated afterwards.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -16,23 +16,23 @@ use super::{
 };
 use crate::runtime::{BoxFuture, Env};
 
-/// How often a full volume is looked at.
+/// Interval between free space checks while the volume is full.
 const LOOK: Duration = Duration::from_secs(1);
-/// Free bytes with which a volume is not full any more.
+/// Free bytes, beyond the reserve, that are needed to leave the full state.
 const ENOUGH: u64 = 1 << 20;
-/// Nothing was refused for so long when it is not full any more.
+/// Time without a rejected write that is needed to leave the full state.
 const CALM: Duration = Duration::from_secs(2);
-/// Most of the room that is held, bytes.
+/// Maximum size of the reserve file in bytes.
 const HELD_MAX: u64 = 16 << 20;
 
-/// Room that appends leave to what must go on when they can't: trims, deletions, offsets,
-/// snapshots, and the files that give space back.
+/// Disk space that appends must leave free for work that has to continue on a full disk: trims,
+/// deletions, offset commits, snapshots, and rewrites that reclaim space.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Reserve {
-    /// None: appends go on until the volume is full.
+    /// No reserve: appends continue until the volume is full.
     #[default]
     None,
-    /// So many bytes.
+    /// A fixed number of bytes.
     Bytes(u64),
     /// A sixteenth of the file system, at most 256 MiB.
     Part,
@@ -41,29 +41,29 @@ pub enum Reserve {
 impl Reserve {
     const PART: u64 = 16;
     const PART_MAX: u64 = 256 << 20;
-    /// Bytes that are written whatever is said to be free: where a volume is full that gives its
-    /// space back, and a volume without any says so itself.
+    /// Copies up to this size are attempted regardless of free space. They may reclaim space on a
+    /// full volume, and otherwise fail with `NoSpace`.
     const SMALL: u64 = 1 << 20;
 
-    /// Whether a volume with `space` has no room for appends.
+    /// Whether free space is below the reserve, so that appends must be rejected.
     pub fn is_touched(self, space: Space) -> bool {
         space.free < self.bytes(space.total)
     }
 
-    /// Whether a copy of `bytes`, which may give nothing back, fits into a volume with `space`:
-    /// half of what is reserved stays for those that it is reserved for.
+    /// Whether there is space for a copy of `bytes` that may reclaim nothing. It must leave half of
+    /// the reserve free.
     pub fn has_room_for(self, bytes: u64, space: Space) -> bool {
         bytes <= Self::SMALL || space.free >= bytes.saturating_add(self.bytes(space.total) / 2)
     }
 
-    /// Whether a copy of `bytes` fits that gives back more than it takes: it may take all that is
-    /// reserved, since on a full volume nothing else would give space back.
+    /// Whether there is space for a copy of `bytes` that reclaims more than it uses. It may use the
+    /// whole reserve, because nothing else would free space on a full volume.
     pub fn has_room_to_free(self, bytes: u64, space: Space) -> bool {
         bytes <= Self::SMALL || space.free >= bytes
     }
 
-    /// Most bytes of a journal file on a volume with `space`: a file gives space back by being
-    /// copied, on a full volume into [`Reserve::Part`].
+    /// The maximum size of a journal file. Reclaiming its space requires a copy, which on a full
+    /// volume must fit into [`Reserve::Part`].
     pub fn file_bytes_max(space: Space) -> u64 {
         (space.total / Self::PART).max(Self::SMALL)
     }
@@ -77,16 +77,16 @@ impl Reserve {
     }
 }
 
-/// Syncs that were asked of a watched volume.
+/// Counts the syncs requested through [`SpaceWatch::watched`].
 #[derive(Debug, Default)]
 pub struct SyncCounters {
-    /// Of files.
+    /// File syncs.
     pub files: AtomicU64,
-    /// Of directories, those apart that making a directory needs.
+    /// Directory syncs, excluding those within [`Volume::create_dir_all`].
     pub directories: AtomicU64,
 }
 
-/// Whether a volume is full; clones share it.
+/// Tracks whether a volume is full. Clones share the state.
 #[derive(Debug, Clone)]
 pub struct SpaceWatch(Arc<State>);
 
@@ -94,24 +94,24 @@ pub struct SpaceWatch(Arc<State>);
 struct State {
     env: Env,
     full: watch::Sender<bool>,
-    /// When something was refused last, ms of the monotonic clock.
+    /// When a write was last rejected for lack of space, in ms of the monotonic clock.
     refused_ms: AtomicU64,
     volume: Arc<dyn Volume>,
     reserve: Reserve,
-    /// The file that holds room for deletions, if one is to.
+    /// The path of the reserve file, if one is configured.
     held: OnceLock<VolumePath>,
-    /// Whether it does.
+    /// Whether the reserve file currently holds its space.
     holds: AtomicBool,
     syncs: Arc<SyncCounters>,
 }
 
 impl SpaceWatch {
-    /// Watches `volume`, which was not full so far.
+    /// Watches `volume`, which initially counts as not full.
     pub fn new(env: &Env, volume: Arc<dyn Volume>) -> Self {
         Self::with_reserve(env, volume, Reserve::None)
     }
 
-    /// The same, of a volume that counts as full while `reserve` is touched.
+    /// Like [`SpaceWatch::new`], but a full volume stays full until `reserve` is free again.
     pub fn with_reserve(env: &Env, volume: Arc<dyn Volume>, reserve: Reserve) -> Self {
         Self(Arc::new(State {
             reserve,
@@ -125,8 +125,8 @@ impl SpaceWatch {
         }))
     }
 
-    /// From now on a file at `path` holds a part of the reserve, when there is space for both. One
-    /// of an earlier process is taken over; without a reserve it goes.
+    /// Keeps a reserve file at `path`, provided that there is space for both it and the reserve. A
+    /// file from an earlier process is reused, or removed if there is no reserve.
     pub async fn hold_room(&self, path: VolumePath) {
         let watch = self.clone();
         let task = Box::pin(async move { watch.begin_to_hold(path).await });
@@ -164,8 +164,8 @@ impl SpaceWatch {
         }
     }
 
-    /// Before something is deleted: gives up the room that is held where the volume has less space
-    /// than that. What deletes writes too, before it gives space back.
+    /// Releases the reserve file if free space is below its size. Call it before a deletion, which
+    /// must write before it frees any space.
     pub async fn make_way(&self) {
         if !self.0.holds.load(Ordering::Relaxed) {
             return;
@@ -199,12 +199,12 @@ impl SpaceWatch {
         }
     }
 
-    /// Has `steps` done where steps of the volume are awaited.
+    /// Runs `steps` in an I/O task and waits for it.
     async fn in_io(&self, steps: BoxFuture<'static, ()>) {
         let (done, ended) = oneshot::channel();
         let task = Box::pin(async move {
             steps.await;
-            // The asker may have gone.
+            // The caller may have been canceled.
             done.send(()).unwrap_or_default();
         });
         drop(self.0.env.runtime.spawn_io("room", task));
@@ -215,13 +215,13 @@ impl SpaceWatch {
         self.0.reserve.bytes(space.total).min(HELD_MAX)
     }
 
-    /// What goes through [`SpaceWatch::watched`] is counted here.
+    /// The sync counters of the [`SpaceWatch::watched`] volume.
     pub fn syncs(&self) -> &Arc<SyncCounters> {
         &self.0.syncs
     }
 
-    /// The volume, through which the watch sees what is refused. A failed reservation does not
-    /// count: it may be repeated with less.
+    /// A wrapper of the volume that reports `NoSpace` errors to this watch. Failed preallocations
+    /// are not reported, because they may be retried with a smaller size.
     pub fn watched(&self) -> Arc<dyn Volume> {
         Arc::new(Watched(self.clone()))
     }
@@ -231,12 +231,12 @@ impl SpaceWatch {
         *self.0.full.borrow()
     }
 
-    /// Follows [`SpaceWatch::is_full`].
+    /// Subscribes to changes of [`SpaceWatch::is_full`].
     pub fn changes(&self) -> watch::Receiver<bool> {
         self.0.full.subscribe()
     }
 
-    /// Notes that there was no space for a write to `path`.
+    /// Marks the volume as full, because there was no space for a write to `path`.
     pub fn refused(&self, path: &str) {
         let now = ms(self.0.env.clock.monotonic());
         self.0.refused_ms.store(now, Ordering::Relaxed);
@@ -254,7 +254,7 @@ impl SpaceWatch {
         }
     }
 
-    /// Looks at the volume until it is not full any more.
+    /// Polls the free space until the volume is no longer full.
     async fn until_free(&self) {
         let clock = &self.0.env.clock;
         loop {
@@ -266,7 +266,7 @@ impl SpaceWatch {
                     if let Some(path) = self.0.held.get() {
                         self.take_room(path, space).await;
                     }
-                    // Said before it is shown: who sees it finds it in the log.
+                    // Log first, so that anyone who observes the change finds it in the log.
                     tracing::info!(free = space.free, "disk space is available again");
                     self.0.full.send_replace(false);
                     return;
@@ -443,7 +443,7 @@ mod tests {
         let path = VolumePath::root().join("held");
         let is_there = async || memory.open(&path).await.is_ok();
         let first = watch(Reserve::Bytes(4 << 20));
-        // There is room for what is held or for what is left free, not for both.
+        // There is space for the reserve file or for the reserve, but not for both.
         memory.set_total(8 << 20);
         first.hold_room(path.clone()).await;
         assert!(!is_there().await);
@@ -451,7 +451,7 @@ mod tests {
         let watched = watch(Reserve::Bytes(4 << 20));
         watched.hold_room(path.clone()).await;
         assert!(is_there().await);
-        // With as much space as is held, a deletion has what it needs.
+        // Free space equal to the file's size is enough for a deletion.
         memory.set_total(4 << 20);
         watched.make_way().await;
         assert!(is_there().await && !watched.is_full());
@@ -462,7 +462,7 @@ mod tests {
         memory.set_total(1 << 30);
         changes.wait_for(|full| !*full).await.unwrap();
         assert!(is_there().await);
-        // Taken over by the next process, on a volume that has no space.
+        // The next process reuses the file, even on a full volume.
         memory.set_total(1);
         let next = watch(Reserve::Bytes(4 << 20));
         next.hold_room(path.clone()).await;
@@ -487,7 +487,7 @@ mod tests {
         ] {
             assert_eq!(reserve.has_room_for(mib << 20, space), fits, "{reserve:?}");
         }
-        // Where that gives space back it may take all there is; a little is tried in any case.
+        // A copy that reclaims space may use all of it. A small copy is always attempted.
         let full = Space { free: 0, ..space };
         let reserve = Reserve::Bytes(200 << 20);
         for (mib, space, fits) in [

@@ -1,5 +1,5 @@
-//! System calls that differ between Linux and macOS, and what replaces one where a file system
-//! lacks it.
+//! System calls that differ between Linux and macOS, with fallbacks for file systems that lack
+//! them.
 
 use std::os::fd::OwnedFd;
 
@@ -35,7 +35,7 @@ pub(super) fn reserve(fd: &OwnedFd, len: u64) -> Result<bool> {
     }
 }
 
-/// Elsewhere `fallocate` sets the length, even to less than it was.
+/// Unsupported outside Linux, where `fallocate` sets the length and may even truncate the file.
 #[cfg(not(target_os = "linux"))]
 #[allow(clippy::unnecessary_wraps, reason = "as on Linux")]
 pub(super) fn reserve(_: &OwnedFd, _: u64) -> Result<bool> {

@@ -1,11 +1,11 @@
-//! The bytes of one file: what the page cache shows, and what the disk would keep.
+//! The content of one simulated file, both in the page cache and on disk.
 
 use bytes::Bytes;
 
-/// What a disk writes whole or not at all, bytes.
+/// The unit of atomic disk writes, in bytes.
 const SECTOR: usize = 512;
 
-/// Where a write stands on its way to the disk.
+/// The durability of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Stage {
     /// In the cache; the next sync writes it.
@@ -13,7 +13,7 @@ enum Stage {
     /// A sync failed on it: it reads back from the cache, and no later sync writes it. Some of it
     /// may be on the disk.
     Doomed,
-    /// On the disk. Kept apart only while an older doomed write may yet lie below it.
+    /// On disk. It stays in the list only while there is a doomed write, to preserve their order.
     Synced,
 }
 
@@ -43,7 +43,7 @@ pub(super) struct Content {
 }
 
 impl Content {
-    /// A file of which everything is on the disk.
+    /// A file whose content is all on disk.
     pub(super) fn durable(disk: Vec<u8>) -> Self {
         Self {
             cache: disk.clone(),
@@ -107,8 +107,8 @@ impl Content {
         }
     }
 
-    /// What is on the disk after a power cut. Of what was not synced: nothing, everything, a
-    /// beginning that ends anywhere, or any sectors, later ones without earlier ones too.
+    /// The content on disk after a power cut. Of the unsynced writes, it keeps none, all, a prefix,
+    /// or a random subset of sectors.
     pub(super) fn after_power_cut(&self, rng: &mut fastrand::Rng) -> Vec<u8> {
         let mut disk = self.disk.clone();
         let unsynced = |write: &&Write| write.stage != Stage::Synced;
@@ -141,7 +141,7 @@ impl Content {
     }
 }
 
-/// Writes over `bytes` at `offset`, which may lie behind its end: the hole reads as zeros.
+/// Writes `data` at `offset`. If that is past the end, the gap is filled with zeros.
 fn put(bytes: &mut Vec<u8>, offset: usize, data: &[u8]) {
     if data.is_empty() {
         return;
@@ -157,7 +157,7 @@ fn put(bytes: &mut Vec<u8>, offset: usize, data: &[u8]) {
     bytes[offset..end].copy_from_slice(data);
 }
 
-/// Writes each sector of `data`, or not.
+/// Writes a random subset of the sectors of `data`.
 fn put_sectors(disk: &mut Vec<u8>, start: usize, data: &[u8], rng: &mut fastrand::Rng) {
     let mut at = 0;
     while at < data.len() {

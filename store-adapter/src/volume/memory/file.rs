@@ -37,7 +37,7 @@ impl MemoryFile {
         })
     }
 
-    /// A step on this handle, which a power cut makes useless even where the mount outlives it.
+    /// Runs a step on this handle. It fails after a power cut, even if the mount survives.
     fn step<'a, T: Send + 'a>(
         &'a self,
         step: Step,

@@ -1,4 +1,4 @@
-//! Where the simulation takes hold of a memory volume: before and after each step.
+//! Fault injection for the memory volume: a hook runs before and after each operation (*step*).
 
 use std::fmt::Debug;
 
@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::runtime::BoxFuture;
 use crate::volume::{DirEntry, VolumeError, VolumePath};
 
-/// What a step does.
+/// The kind of operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum StepOp {
     /// `Volume::create_new`, `Volume::link` and `Volume::recycle`.
@@ -43,7 +43,7 @@ pub enum StepOp {
 }
 
 impl StepOp {
-    /// Whether the step may change what a later step or a power cut shows.
+    /// Whether the step can affect what is visible to a later step or after a power cut.
     pub fn changes(self) -> bool {
         !matches!(
             self,
@@ -52,12 +52,12 @@ impl StepOp {
     }
 }
 
-/// One step of one mount.
+/// One operation on one mount.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Step {
-    /// What it does.
+    /// The kind of operation.
     pub op: StepOp,
-    /// The name; of a file, the one by which it was opened.
+    /// The path. For an open file, the path by which it was opened.
     pub path: VolumePath,
     /// The new name of a rename.
     pub to: Option<VolumePath>,
@@ -87,7 +87,7 @@ impl Step {
     }
 }
 
-/// An error that a step can be made to answer.
+/// An error to inject into a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum StepFault {
     /// EIO.
@@ -101,7 +101,7 @@ pub enum StepFault {
 }
 
 impl StepFault {
-    /// As the step at `path` answers it.
+    /// The error that a step on `path` returns.
     pub(crate) fn error(self, path: &VolumePath) -> VolumeError {
         let name = path.to_string();
         match self {
@@ -113,36 +113,36 @@ impl StepFault {
     }
 }
 
-/// What becomes of a step.
+/// The outcome that a hook chooses for a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum StepOutcome {
-    /// It is done.
+    /// The step runs normally.
     Proceed,
-    /// It is not done and answers an error. A sync that fails so loses its data for good: later
-    /// syncs do not write it.
+    /// The step fails without taking effect. After a failed sync, later syncs do not write its data
+    /// either.
     Fail(StepFault),
-    /// It is done and answers an error.
+    /// The step takes effect, but returns an error.
     FailAfter(StepFault),
-    /// A write does its first bytes and answers an error; any other step is not done.
+    /// A write stores a prefix and returns an error. Any other step fails without taking effect.
     FailPartly {
         /// How many bytes are written.
         bytes: u64,
         /// The error.
         fault: StepFault,
     },
-    /// A rename or removal answers an error now and is executed by `MemoryVolume::run_late`, or
-    /// never; any other step is not done.
+    /// The step returns an error. A rename or removal may still be executed later, by
+    /// `MemoryVolume::run_late`.
     Late(StepFault),
-    /// It is not done and never answers: the process stops before it.
+    /// The process crashes before the step: it has no effect and never returns.
     Stop,
-    /// It is done and never answers: the process stops behind it.
+    /// The process crashes after the step: it takes effect but never returns.
     StopAfter,
 }
 
-/// What a step answered.
+/// The result of a step.
 #[derive(Debug)]
 pub enum StepAnswer<'a> {
-    /// Success, with nothing to show.
+    /// Success without a value.
     Done,
     /// A length, in bytes.
     Number(u64),
@@ -154,14 +154,14 @@ pub enum StepAnswer<'a> {
     Failed(&'a VolumeError),
 }
 
-/// Decides about every step of a mount.
+/// Chooses the outcome of every step of a mount.
 pub trait StepHook: Send + Sync + Debug + 'static {
-    /// Called before a step; the step waits for the future, and does what it says.
+    /// Called before a step, which waits for the future and then has the returned outcome.
     fn before(&self, step: &Step) -> BoxFuture<'static, StepOutcome>;
 
-    /// Called behind a step that answers.
+    /// Called with the result of every step that returns.
     fn after(&self, step: &Step, answer: StepAnswer<'_>) {
-        // Who only decides needs no answers.
+        // By default, results are ignored.
         let (_, _) = (step, answer);
     }
 }

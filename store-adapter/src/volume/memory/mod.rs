@@ -1,9 +1,9 @@
-//! A volume in memory that crashes as a real one does, for tests and the simulation.
+//! An in-memory volume with realistic crash behavior, for tests and the simulation.
 //!
-//! A killed process loses nothing here: the cache survives. A power cut keeps what was synced and,
-//! by seed, any part of the rest: see [`MemoryVolume::power_cut`]. Each [`MemoryVolume::mount`] is
-//! one broker's view of the same tree, with a hook that delays, fails or stops each of its steps.
-//! Nothing here depends on time, on addresses or on hash order.
+//! Killing a process loses nothing, because the simulated page cache survives. A power cut keeps
+//! synced data and a seeded random part of the rest: see [`MemoryVolume::power_cut`]. Each
+//! [`MemoryVolume::mount`] is one broker's view of the same tree, with a hook that can delay, fail
+//! or stop each operation (*step*). Nothing depends on real time, addresses or hash order.
 
 mod content;
 mod file;
@@ -37,7 +37,7 @@ pub struct MemoryVolume {
 
 struct Mount {
     hook: Option<Arc<dyn StepHook>>,
-    /// The mount is dead once the tree's generation is another. `None`: it outlives power cuts.
+    /// The mount fails once the tree's generation differs. With `None`, it survives power cuts.
     generation: Option<u64>,
     stale: Option<Mutex<StaleView>>,
 }
@@ -50,14 +50,14 @@ impl fmt::Debug for Mount {
     }
 }
 
-/// Listings and failed look-ups that a mount believes too long.
+/// Makes a mount cache listings and failed lookups, as a network file system does.
 #[derive(Debug, Clone)]
 pub struct Staleness {
-    /// The time that passes.
+    /// The clock for cache expiry.
     pub clock: Arc<dyn Clock>,
-    /// How long at most something out of date is believed.
+    /// The maximum lifetime of a cache entry.
     pub age_max: Duration,
-    /// Draws how long each is.
+    /// The seed for each entry's random lifetime.
     pub seed: u64,
 }
 
@@ -68,7 +68,7 @@ impl Default for MemoryVolume {
 }
 
 impl MemoryVolume {
-    /// An empty tree. This mount has no hook, sees everything at once and outlives power cuts.
+    /// An empty tree. This mount has no hook and no stale cache, and survives power cuts.
     pub fn new() -> Self {
         Self {
             tree: Arc::new(Mutex::new(Tree::new())),
@@ -80,7 +80,7 @@ impl MemoryVolume {
         }
     }
 
-    /// Another mount of the same tree: one broker instance's, until the next power cut.
+    /// Another mount of the same tree, for one broker instance. It works until the next power cut.
     pub fn mount(&self, hook: Arc<dyn StepHook>, staleness: Option<Staleness>) -> Self {
         let generation = Some(self.tree.lock().generation);
         let stale = staleness.map(|s| Mutex::new(StaleView::new(s.clock, s.age_max, s.seed)));
@@ -94,19 +94,19 @@ impl MemoryVolume {
         }
     }
 
-    /// Cuts the power. What was synced survives; of every other write and change of a name, `seed`
-    /// decides what does: nothing, everything, what came first, or any of it. Mounts and open
-    /// files from before answer errors from then on.
+    /// Simulates a power loss. Synced data survives. `seed` selects which unsynced writes and
+    /// directory changes survive: none, all, a prefix, or a random subset. Existing open files and
+    /// mounts from [`MemoryVolume::mount`] fail from then on.
     pub fn power_cut(&self, seed: u64) {
         self.tree.lock().power_cut(seed);
     }
 
-    /// Sets the size of the file system, bytes. Writes beyond it answer `NoSpace`.
+    /// Sets the size of the file system in bytes. Writes beyond it fail with `NoSpace`.
     pub fn set_total(&self, total: u64) {
         self.tree.lock().set_total(total);
     }
 
-    /// The renames and removals that were answered by [`StepOutcome::Late`] and wait.
+    /// The pending renames and removals that [`StepOutcome::Late`] delayed.
     pub fn late(&self) -> Vec<Step> {
         self.tree.lock().late.clone()
     }
@@ -114,18 +114,19 @@ impl MemoryVolume {
     /// Executes the rename or removal at `index` of [`MemoryVolume::late`].
     ///
     /// # Errors
-    /// What it answers: `NotFound` when its source is gone, or when nothing waits at `index`.
+    /// The operation's error: `NotFound` if its source is gone, or if `index` is out of range.
     pub fn run_late(&self, index: usize) -> Result<(), VolumeError> {
         self.tree.lock().run_late(index)
     }
 
-    /// A hash of every name and every byte as readers see them, and of what is late. Equal for
-    /// equal trees within one build.
+    /// A hash of all visible names and content, and of the delayed operations. Equal trees have
+    /// equal hashes within one build.
     pub fn fingerprint(&self) -> u64 {
         self.tree.lock().fingerprint()
     }
 
-    /// One step: asks the hook, and acts as it says. `act` is told how many bytes it may write.
+    /// Runs one step with the outcome that the hook chooses. `act` receives a limit on the bytes it
+    /// may write.
     async fn step<T: Send>(
         &self,
         step: Step,
@@ -167,7 +168,7 @@ impl MemoryVolume {
             StepOutcome::FailPartly { bytes, fault } if step.op == StepOp::WriteAt => {
                 (Some(bytes), Some(fault))
             }
-            // A sync that may write nothing is one that fails.
+            // A limit of 0 tells a sync to simulate a failure.
             StepOutcome::Fail(fault) | StepOutcome::FailPartly { fault, .. } => {
                 ((step.op == StepOp::SyncData).then_some(0), Some(fault))
             }
@@ -187,7 +188,7 @@ impl MemoryVolume {
         }
     }
 
-    /// A name that this mount itself changes is seen at once.
+    /// Invalidates this mount's caches, so that it sees its own changes immediately.
     fn changed_by_us(&self, step: &Step) {
         let Some(stale) = &self.mount.stale else {
             return;
@@ -210,7 +211,7 @@ impl MemoryVolume {
         }
     }
 
-    /// A look-up by name, which a mount may believe to fail for longer than it does.
+    /// Looks up a file. A cached failed lookup may hide a file that now exists.
     fn find(&self, tree: &Tree, path: &VolumePath) -> Result<FileRef, VolumeError> {
         let Some(stale) = &self.mount.stale else {
             return tree.file(path);

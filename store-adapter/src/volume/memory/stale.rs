@@ -1,4 +1,4 @@
-//! What a mount of a network file system remembers: listings, missing names and open names.
+//! The simulated client caches of a network mount: listings, failed lookups and open names.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -7,10 +7,10 @@ use std::time::Duration;
 use crate::runtime::Clock;
 use crate::volume::{DirEntry, VolumePath};
 
-/// How many listings and how many missing names a mount remembers.
+/// Maximum number of cached listings, and of cached failed lookups.
 const REMEMBERED_MAX: usize = 1024;
 
-/// A mount's memory.
+/// The caches of one mount.
 #[derive(Debug)]
 pub(super) struct StaleView {
     clock: Arc<dyn Clock>,
@@ -46,19 +46,19 @@ impl StaleView {
         open.any(|name| *name == *path)
     }
 
-    /// Until when something that is seen now is believed.
+    /// A random expiry time for a new cache entry.
     fn until(&mut self) -> Duration {
         let age_max = u64::try_from(self.age_max.as_millis()).unwrap_or(u64::MAX);
         self.clock.monotonic() + Duration::from_millis(self.rng.u64(0..=age_max))
     }
 
-    /// Whether `path` is still believed missing.
+    /// Whether a failed lookup of `path` is still cached.
     pub(super) fn is_missing(&self, path: &VolumePath) -> bool {
         let until = self.missing.get(path);
         until.is_some_and(|until| self.clock.monotonic() < *until)
     }
 
-    /// A look-up of `path` failed.
+    /// Caches a failed lookup of `path`.
     pub(super) fn missed(&mut self, path: &VolumePath) {
         if self.missing.len() >= REMEMBERED_MAX {
             self.missing.clear();
@@ -67,13 +67,13 @@ impl StaleView {
         self.missing.insert(path.clone(), until);
     }
 
-    /// The names of `dir` that are still believed.
+    /// The cached listing of `dir`, unless it has expired.
     pub(super) fn listing(&self, dir: &VolumePath) -> Option<Vec<DirEntry>> {
         let (until, names) = self.listings.get(dir)?;
         (self.clock.monotonic() < *until).then(|| names.clone())
     }
 
-    /// `dir` was listed.
+    /// Caches a listing of `dir`.
     pub(super) fn listed(&mut self, dir: &VolumePath, names: &[DirEntry]) {
         if self.listings.len() >= REMEMBERED_MAX {
             self.listings.clear();
@@ -82,7 +82,7 @@ impl StaleView {
         self.listings.insert(dir.clone(), (until, names.to_vec()));
     }
 
-    /// This mount itself changed a name: it looks at that directory anew.
+    /// Invalidates the caches of `path`'s directory after this mount changed it.
     pub(super) fn changed(&mut self, path: &VolumePath) {
         let dir = path.parent();
         self.listings.remove(&dir);

@@ -1,4 +1,4 @@
-//! The tree of a memory volume: names as the cache shows them, and as the disk would keep them.
+//! The directory tree of a memory volume, with both its cached (*live*) and its durable entries.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -11,19 +11,19 @@ use super::content::Content;
 use super::hook::{Step, StepOp};
 use crate::volume::{DirEntry, Space, VolumeError, VolumePath};
 
-/// The longest file, bytes.
+/// Maximum file size in bytes.
 const FILE_MAX: u64 = 1 << 32;
-/// Name changes that wait for an fsync. Half of them reach the disk by themselves above it, as
-/// a kernel's write-back does.
+/// Maximum number of unsynced directory changes. Above it, the older half becomes durable, as with
+/// a kernel's write-back.
 const WAITING_MAX: usize = 4096;
-/// Bytes in all, unless said otherwise.
+/// Default size of the file system in bytes.
 const TOTAL: u64 = 1 << 40;
 
 type DirId = u64;
 /// A name in a directory.
 type Name = (DirId, String);
 
-/// A file, apart from its names.
+/// A file independent of its names, like an inode.
 #[derive(Debug, Default)]
 pub(super) struct File {
     content: Content,
@@ -74,13 +74,13 @@ impl Change {
     }
 }
 
-/// All of a memory volume.
+/// The complete state of a memory volume.
 #[derive(Debug)]
 pub(super) struct Tree {
     dirs: BTreeMap<DirId, Dir>,
     next_dir: DirId,
     waiting: VecDeque<Change>,
-    /// Renames and removals that were answered by an error and are not executed yet.
+    /// Renames and removals that returned an error but may still be executed.
     pub(super) late: Vec<Step>,
     /// Grows with each power cut.
     pub(super) generation: u64,
@@ -152,7 +152,7 @@ impl Tree {
         }
     }
 
-    /// Changes names in the cache, and notes the change for the disk.
+    /// Applies a change to the live entries, and queues it for the next sync.
     fn change(&mut self, names: Vec<(Name, Option<Node>)>) {
         let change = Change(names);
         change.apply(&mut self.dirs, |dir| &mut dir.live);
@@ -271,14 +271,14 @@ impl Tree {
         Ok(())
     }
 
-    /// Makes the changes in `path` durable, with those that they build on.
+    /// Makes the changes in `path` durable, along with the changes that they depend on.
     pub(super) fn sync_dir(&mut self, path: &VolumePath) -> Result<(), VolumeError> {
         let dir = self.lookup_dir(path)?;
         self.persist(|change| change.names().any(|(id, _)| *id == dir));
         Ok(())
     }
 
-    /// Makes the changes durable that `chosen` picks, and every earlier one of the same names.
+    /// Persists the changes that `chosen` selects, and all earlier changes to the same names.
     fn persist(&mut self, mut chosen: impl FnMut(&Change) -> bool) {
         let mut needed: BTreeSet<Name> = BTreeSet::new();
         let mut durable = vec![false; self.waiting.len()];
@@ -346,7 +346,7 @@ impl Tree {
         Ok(())
     }
 
-    /// Executes a rename or removal that was answered by an error before.
+    /// Executes a delayed rename or removal.
     pub(super) fn run_late(&mut self, index: usize) -> Result<(), VolumeError> {
         if index >= self.late.len() {
             return Err(not_found(&VolumePath::root()));
@@ -358,15 +358,15 @@ impl Tree {
         }
     }
 
-    /// The power is cut: what is not durable survives or not, by `seed`. Every mount and handle
-    /// is dead afterwards.
+    /// Simulates a power loss. `seed` selects which unsynced changes survive. The new generation
+    /// invalidates existing mounts and handles.
     pub(super) fn power_cut(&mut self, seed: u64) {
         let mut rng = fastrand::Rng::with_seed(seed);
         match rng.u8(0..4) {
             0 => {}
             1 => self.persist(|_| true),
             2 => {
-                // `persist` looks from the newest to the oldest.
+                // `persist` iterates from the newest change to the oldest.
                 let mut lost = rng.usize(0..=self.waiting.len());
                 self.persist(|_| {
                     let kept = lost == 0;
@@ -413,7 +413,7 @@ impl Tree {
         })))
     }
 
-    /// A hash of every name and byte that the cache shows, and of what is late.
+    /// A hash of all live names and content, and of the delayed operations.
     pub(super) fn fingerprint(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
         self.hash_dir(ROOT, &mut hasher);
@@ -429,7 +429,7 @@ impl Tree {
                 Node::Dir(id) => self.hash_dir(*id, hasher),
             }
         }
-        // Closes the directory.
+        // Marks the end of the directory.
         0xff_u8.hash(hasher);
     }
 }

@@ -36,7 +36,7 @@ impl PosixFile {
         Ok(u64::try_from(stat.st_size).unwrap_or(0))
     }
 
-    /// Reads `len` bytes, or what there is of them. The file's length bounds the buffer.
+    /// Reads up to `len` bytes. The file's length bounds the allocation.
     fn read_range(&self, offset: u64, len: usize) -> Result<Bytes, VolumeError> {
         let there = self.len()?.saturating_sub(offset);
         self.read_exactly(
@@ -59,13 +59,13 @@ impl PosixFile {
                 Err(errno) => return Err(error(&self.path, "read", errno)),
             }
         }
-        // The allocator may have given more room than was asked for.
+        // The buffer's capacity may exceed `len`, so the read may have too.
         buffer.truncate(len);
         Ok(Bytes::from(buffer))
     }
 
     fn write_all(&self, mut offset: u64, parts: &[Bytes]) -> Result<(), VolumeError> {
-        // Where the next byte to write is: the part, and the position in it.
+        // The next byte to write: the index of its part, and its position in that part.
         let (mut part, mut within) = (0, 0);
         loop {
             while parts.get(part).is_some_and(|bytes| within == bytes.len()) {
@@ -93,7 +93,7 @@ impl PosixFile {
     }
 }
 
-/// The buffers of one write call: from `within` the first part on, as much as one call takes.
+/// The buffers for the next write call, starting at byte `within` of the first part.
 fn next_call(parts: &[Bytes], mut within: usize) -> SmallVec<[IoSlice<'_>; 64]> {
     let mut slices = SmallVec::new();
     let mut room = WRITE_CALL_BYTES;
@@ -131,7 +131,7 @@ impl VolumeFile for PosixFile {
             if len == 0 {
                 return Ok(());
             }
-            // A file system that can't reserve finds out about missing room at the write.
+            // If the file system cannot reserve space, a later write reports ENOSPC instead.
             let reserved = system::reserve(&self.file.fd, len).map(drop);
             reserved.map_err(|errno| error(&self.path, "reserve space", errno))
         })

@@ -1,7 +1,7 @@
-//! The real volume: a directory of a file system. The only place that calls it.
+//! The production volume: a directory on a mounted file system.
 //!
-//! Every system call happens while its future is polled and blocks the polling thread; debug
-//! builds refuse to be polled where a tokio runtime is current.
+//! Each system call runs when its future is polled, and blocks the polling thread. Debug builds
+//! panic if such a future is polled inside a tokio runtime.
 
 mod file;
 mod mount;
@@ -39,7 +39,7 @@ pub struct PosixVolume {
 }
 
 impl PosixVolume {
-    /// The volume at `root`, which is there; nothing is made or synced. Blocks.
+    /// Opens an existing volume at `root`, without creating or syncing anything. Blocks.
     ///
     /// # Errors
     /// When it is not a directory.
@@ -48,11 +48,11 @@ impl PosixVolume {
         Self::at(&root).map_err(|cause| unusable(&root, &cause))
     }
 
-    /// Opens the volume at `root`, making the directory (and those above it) if it is missing.
-    /// A new or empty one is closed to users outside its group. Blocks.
+    /// Opens the volume at `root`, creating the directory and its ancestors if necessary. A new or
+    /// empty directory is made inaccessible to users outside its group. Blocks.
     ///
     /// # Errors
-    /// When the directory can't be made or is not a directory.
+    /// If `root` cannot be created or is not a directory.
     pub fn open(root: impl Into<PathBuf>) -> Result<Self, VolumeError> {
         let root = root.into();
         let failed = |cause: &std::io::Error| unusable(&root, cause);
@@ -66,8 +66,8 @@ impl PosixVolume {
                 "failed to close the new data directory to other users; run chmod o= on it"
             );
         }
-        // The name of the root itself, which an earlier process may have made just before it died,
-        // and those of the directories above it that were made now.
+        // Make the entries of all new directories durable. Always sync the root's parent: an
+        // earlier process may have created the root and crashed before syncing.
         for parent in volume.root.ancestors().skip(1).take(missing.len().max(1)) {
             let synced = std::fs::File::open(parent).and_then(|dir| dir.sync_all());
             match synced {
@@ -97,7 +97,7 @@ impl PosixVolume {
         })
     }
 
-    /// This volume as a broker must use it: on NFS, inside an [`super::NfsVolume`].
+    /// Converts it into the volume that a broker must use: on NFS, an [`super::NfsVolume`].
     pub fn into_volume(self) -> Arc<dyn Volume> {
         #[cfg(target_os = "linux")]
         if self.nfs.is_some() {
@@ -121,7 +121,7 @@ impl PosixVolume {
         Mount::of(&self.root)
     }
 
-    /// Where the volume is on this machine.
+    /// The canonical path of the volume's root.
     pub fn root(&self) -> &Path {
         &self.root
     }
@@ -206,7 +206,7 @@ impl PosixVolume {
             }
             above = path;
         }
-        // The last name may have been there already, as something else than a directory.
+        // The last component may already exist as something other than a directory.
         self.open_fd(dir, OFlags::RDONLY | OFlags::DIRECTORY, "open directory")?;
         Ok(())
     }
@@ -227,7 +227,7 @@ impl PosixVolume {
                 Err(e) if e.kind() == std::io::ErrorKind::NotFound => continue,
                 Err(e) => return Err(failed(&e)),
             };
-            // No name of ours is anything but UTF-8, and a lossy one could not be opened.
+            // Fencepost writes only UTF-8 names, and a lossy conversion could not be opened.
             if let Ok(name) = entry.file_name().into_string() {
                 names.push(DirEntry { name, is_dir });
             }
@@ -236,7 +236,7 @@ impl PosixVolume {
         Ok(names)
     }
 
-    /// Never repeated on EINTR: the first call may have been executed.
+    /// Not retried on EINTR, because the first call may have taken effect.
     fn rename_once(&self, from: &VolumePath, to: &VolumePath) -> Result<(), VolumeError> {
         self.resolve(from, |old_dir, old| {
             self.resolve(to, |new_dir, new| renameat(old_dir, old, new_dir, new))
@@ -351,12 +351,12 @@ impl Volume for PosixVolume {
     }
 }
 
-/// Removes the permissions of other users from a root without data. An existing world-writable one
-/// is left alone: brokers may have access to it only as other users.
+/// Removes the permissions of other users from an empty root. An existing world-writable root is
+/// left unchanged, because brokers may depend on those permissions.
 fn close_if_new(root: &Path, is_created: bool) -> std::io::Result<()> {
     let (metadata, user) = (root.metadata()?, rustix::process::geteuid());
     let mode = metadata.permissions().mode();
-    // The image's directory is like /tmp, but belongs to its default user.
+    // Exception: the container image's directory has the mode of /tmp, but belongs to this user.
     let is_of_image = mode & 0o1000 != 0 && metadata.uid() == user.as_raw() && !user.is_root();
     let is_data = |entry: std::fs::DirEntry| entry.file_name() != "lost+found";
     let is_open = mode & 0o007 != 0 && (is_created || is_of_image || mode & 0o002 == 0);
@@ -375,7 +375,7 @@ fn shared(file: PosixFile) -> Arc<dyn VolumeFile> {
     Arc::new(file)
 }
 
-/// A future that does `call` when it is polled first.
+/// A future that runs `call` on its first poll.
 fn blocking<'a, T: 'a>(
     call: impl FnOnce() -> Result<T, VolumeError> + Send + 'a,
 ) -> VolumeFuture<'a, T> {
@@ -388,8 +388,8 @@ fn blocking<'a, T: 'a>(
     })
 }
 
-/// Repeats the read of a file that another host replaced after it was opened. NFS then fails with
-/// ESTALE, and GlusterFS may return nothing.
+/// Retries the read of a file that another host replaced after it was opened. NFS then fails with
+/// ESTALE, and GlusterFS may return no data.
 fn reread(mut read: impl FnMut() -> Result<Bytes, VolumeError>) -> Result<Bytes, VolumeError> {
     for _ in 1..READ_ATTEMPTS {
         match read() {
@@ -421,7 +421,7 @@ fn io_error(path: &VolumePath, what: &'static str, cause: &std::io::Error) -> Vo
     }
 }
 
-/// The name in an error; the root has none of its own.
+/// The path as shown in errors. The root's own path is empty.
 fn named(path: &VolumePath) -> String {
     match path.as_str() {
         "" => "the data directory".to_owned(),

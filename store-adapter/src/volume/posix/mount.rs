@@ -31,7 +31,7 @@ impl Mount {
             let (kind, options) = (fields.next()?.to_owned(), fields.next()?.to_owned());
             Some((point, Self { kind, options }))
         });
-        // Of mounts on one point, the last is the visible one.
+        // If several mounts share a mount point, the last one is visible.
         let above = mounts.filter(|(point, _)| dir.starts_with(point));
         Some(above.max_by_key(|(point, _)| point.len())?.1)
     }

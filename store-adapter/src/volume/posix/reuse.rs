@@ -1,4 +1,4 @@
-//! The Linux calls that let a replaced file be overwritten without anyone noticing.
+//! Linux system calls for overwriting a replaced file without affecting any reader.
 
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::path::Path;
@@ -31,8 +31,8 @@ pub(super) fn exchange(from: &Path, to: &Path) -> Result<bool> {
     }
 }
 
-/// Shortens the file to at most `len` bytes, if nobody else can see it. Anyone who opens it from
-/// now on waits until `fd` is closed.
+/// Takes an exclusive lease and truncates the file to at most `len` bytes. Returns `false` if it is
+/// open elsewhere or has another name. Later opens block until `fd` is closed.
 pub(super) fn seize(fd: &OwnedFd, len: u64) -> Result<bool> {
     if !lease(fd) {
         return Ok(false);
