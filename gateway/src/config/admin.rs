@@ -12,7 +12,7 @@ const TOKEN_FILE: &str = "admin.token.file";
 const READ_TOKEN_FILE: &str = "admin.read.token.file";
 const ANONYMOUS_ACCESS: &str = "admin.anonymous.access.enable";
 
-/// The token in the file that is named. It is not shown, wherever it comes from.
+/// Reads the admin token from `admin.token.file`. Errors never include the token.
 pub(super) fn token(settings: &Settings) -> Result<Option<Token>, ConfigError> {
     let refuse = |why: String| settings.refuse(TOKEN_FILE, why);
     let path = settings.get(TOKEN_FILE).value;
@@ -27,7 +27,7 @@ pub(super) fn token(settings: &Settings) -> Result<Option<Token>, ConfigError> {
         .map_err(|why| refuse(format!("a file that contains a valid token; {why}")))
 }
 
-/// The words of a file of tokens. One that begins with `#` starts a comment.
+/// Parses whitespace-separated tokens. A word that begins with `#` starts a comment.
 pub(super) fn parse_tokens(text: &str) -> impl Iterator<Item = Result<Token, String>> + Clone {
     let lines = text.split(['\n', '\r']).map(str::split_whitespace);
     let words = lines.flat_map(|words| words.take_while(|word| !word.starts_with('#')));
@@ -118,13 +118,13 @@ impl TokenFiles {
         }
     }
 
-    /// What is wrong with a file.
+    /// The error of the last reload, if it failed.
     pub(crate) fn problem(&self) -> Option<String> {
         self.problem.lock().clone()
     }
 }
 
-/// Returns what is wrong with the file. `apply` returns why a token in it is invalid.
+/// Reloads one file and returns its error, if any. `apply` returns why a token in it is invalid.
 fn reload(path: Option<&Path>, apply: impl FnOnce(&str) -> Option<String>) -> Option<String> {
     let name = path?.display();
     match read_text(path?, 1) {

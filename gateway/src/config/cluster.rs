@@ -44,7 +44,7 @@ impl ClusterConfig {
 }
 
 impl Endpoint {
-    /// Whether it stands for every address of the host.
+    /// Whether this is a wildcard address, which binds all interfaces.
     pub(crate) fn is_wildcard(&self) -> bool {
         let address = self.host.parse::<std::net::IpAddr>();
         self.host.is_empty() || address.is_ok_and(|address| address.is_unspecified())

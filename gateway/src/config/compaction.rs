@@ -8,10 +8,10 @@ use crate::config::CleanerConfig;
 use crate::config::CompactionRules;
 use crate::config::topic_config::millionths;
 
-/// What holds for topics that set nothing of their own.
+/// The default compaction rules of topics.
 ///
 /// # Errors
-/// If a record would have to be compacted before it may be.
+/// If a value is invalid, or the minimum compaction lag exceeds the maximum.
 pub(super) fn rules(settings: &Settings) -> Result<CompactionRules, ConfigError> {
     let ratio = "log.cleaner.min.cleanable.ratio";
     let min_dirty_ratio = millionths(&settings.get(ratio).value);
@@ -29,16 +29,16 @@ pub(super) fn rules(settings: &Settings) -> Result<CompactionRules, ConfigError>
     Ok(rules)
 }
 
-/// Whether `log.cleanup.policy` has `policy`.
+/// Whether `log.cleanup.policy` contains `policy`.
 pub(super) fn has(settings: &Settings, policy: &str) -> bool {
     let policies = settings.get("log.cleanup.policy").value;
     policies.split(',').any(|one| one.trim() == policy)
 }
 
-/// How the broker goes about it.
+/// The settings of the log cleaner.
 ///
 /// # Errors
-/// As of the keys.
+/// If a value is invalid.
 pub(super) fn cleaner(settings: &Settings) -> Result<CleanerConfig, ConfigError> {
     let name = "log.cleaner.io.max.bytes.per.second";
     let rate = settings.get(name).value.parse::<f64>();

@@ -1,4 +1,4 @@
-//! `docs/configuration.md`, from the table of keys.
+//! Generates `docs/configuration.md` from the table of keys.
 
 use std::fmt::Write;
 
@@ -141,7 +141,7 @@ This page is generated from `gateway/src/config/`. To update it, run
 `UPDATE_GOLDEN=1 scripts/test.sh only unit configuration`.
 ";
 
-/// The page.
+/// Renders the page as Markdown.
 pub fn page() -> String {
     let mut page = HEAD.to_owned();
     let dynamic = TOPIC_KEYS

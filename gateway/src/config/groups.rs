@@ -129,7 +129,7 @@ fn check_bounds(config: &ConsumerConfig, place: usize, value: u32) -> Result<(),
     bounds.contains(&value).then_some(()).ok_or_else(allowed)
 }
 
-/// By its name, or by the name of Kafka's class.
+/// Finds an assignor by its name or by Kafka's class name.
 fn assignor(name: &str) -> Option<Assignor> {
     let class = name.strip_prefix("org.apache.kafka.coordinator.group.assignor.");
     let short = class.and_then(|it| it.strip_suffix("Assignor"));

@@ -16,19 +16,19 @@ mod unused;
 
 pub use lookup::{closest, find, ignored_because};
 
-/// What a value may be.
+/// The type and range of a key's value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// A whole number.
+    /// An integer.
     Int {
-        /// Smallest.
+        /// The minimum, inclusive.
         min: i64,
-        /// Largest.
+        /// The maximum, inclusive.
         max: i64,
     },
     /// A number from 0 to 1.
     Ratio,
-    /// A number of at least 1, whole or not.
+    /// A decimal number of at least 1.
     Rate,
     /// `true` or `false`.
     Bool,
@@ -36,7 +36,7 @@ pub enum Kind {
     Text,
     /// One of these.
     Choice(&'static [&'static str]),
-    /// Not looked at.
+    /// Any value; it is not validated.
     Any,
 }
 
@@ -57,27 +57,27 @@ impl Kind {
     }
 }
 
-/// What a key does here.
+/// Whether a key has an effect in Fencepost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Effect {
     /// It takes effect.
     Used,
-    /// It is accepted and has none; the reason completes "ignored because".
+    /// It is accepted but has no effect. The reason completes "ignored because".
     Ignored(&'static str),
 }
 
-/// One row.
+/// The definition of a broker config key: one row of the table.
 #[derive(Debug, Clone, Copy)]
 pub struct Key {
     /// The name.
     pub name: &'static str,
-    /// Other names of it.
+    /// Other accepted names.
     pub aliases: &'static [&'static str],
-    /// What a value may be.
+    /// The type and range of the value.
     pub kind: Kind,
-    /// The default, in the form of a value.
+    /// The default, as it would be written in a configuration file.
     pub default: &'static str,
-    /// What it does.
+    /// Whether the key has an effect.
     pub effect: Effect,
     /// One line for the docs.
     pub doc: &'static str,

@@ -5,21 +5,21 @@ use std::net::IpAddr;
 
 use super::settings::{ConfigError, Settings};
 
-/// A listener: where to bind, and what clients are told.
+/// A listener's bind address and advertised address.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListenerConfig {
-    /// Its name, in capitals.
+    /// The listener name, in upper case.
     pub name: String,
     /// Where to bind.
     pub bind: Endpoint,
-    /// What clients are told. Port 0 stands for the port that the socket got.
+    /// The address advertised to clients. Port 0 means the port that the socket was bound to.
     pub advertised: Endpoint,
 }
 
 /// A host and a port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Endpoint {
-    /// Name or address, without brackets; empty for every address.
+    /// Host name or IP address, without brackets. Empty means all interfaces.
     pub host: String,
     /// Port.
     pub port: u16,
@@ -27,11 +27,10 @@ pub struct Endpoint {
 
 const FORM: &str = "a comma-separated list of NAME://HOST:PORT";
 
-/// Reads the listeners. `hostname` is what clients are told where a listener is bound to every
-/// address.
+/// Parses the listeners. `hostname` is advertised in place of an empty host.
 ///
 /// # Errors
-/// The first of what is [`judged`].
+/// The first error that [`judged`] finds.
 pub(super) fn listeners(
     settings: &Settings,
     hostname: impl Fn() -> Option<String>,
@@ -40,9 +39,9 @@ pub(super) fn listeners(
     wrong.into_iter().next().map_or(Ok(listeners), Err)
 }
 
-/// Listeners that are right, and everything that is wrong with the others: what Kafka refuses too,
-/// bad forms, names or ports twice, a name without a protocol, and 0.0.0.0 as an address for
-/// clients.
+/// Validates the listeners, and returns the valid ones and all errors. Like Kafka, it rejects
+/// malformed entries, duplicate names or ports, a name without a security protocol, and an
+/// advertised 0.0.0.0.
 pub(super) fn judged(
     settings: &Settings,
     hostname: impl Fn() -> Option<String>,
@@ -88,9 +87,9 @@ pub(super) fn judged(
     (listeners, wrong)
 }
 
-/// `listeners` for a configuration that advertises names which the default listeners lack: every
-/// address, with the advertised ports, as in Confluent's image. A name that is advertised on
-/// loopback gets the host of the default listener, so that it is not opened to a network unasked.
+/// Derives `listeners` if `advertised.listeners` has names that the default listeners lack. As in
+/// Confluent's image, each binds its advertised port on all interfaces. A listener advertised on
+/// loopback binds the default listener's host instead, so that it is not exposed by accident.
 pub(super) fn derived(settings: &Settings) -> Option<String> {
     let dropped = names(&settings.get("controller.listener.names").value);
     let bound = endpoints(settings, "listeners", &dropped).ok()?;
@@ -114,7 +113,7 @@ pub(super) fn derived(settings: &Settings) -> Option<String> {
     Some(derived.collect::<Vec<_>>().join(","))
 }
 
-/// What was read; nothing of it where that went wrong.
+/// Returns the value, or adds the error to `wrong` and returns the default.
 fn kept<T: Default>(read: Result<T, ConfigError>, wrong: &mut Vec<ConfigError>) -> T {
     read.unwrap_or_else(|error| {
         wrong.push(error);
@@ -122,7 +121,7 @@ fn kept<T: Default>(read: Result<T, ConfigError>, wrong: &mut Vec<ConfigError>) 
     })
 }
 
-/// An address that clients can use: this host's name for an empty host, never 0.0.0.0.
+/// The address to advertise. An empty host becomes this host's name; 0.0.0.0 is rejected.
 fn reachable(
     settings: &Settings,
     name: &str,

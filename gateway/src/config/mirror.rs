@@ -25,7 +25,7 @@ pub(crate) fn allowed_hosts(settings: &Settings) -> Result<Vec<IpNet>, ConfigErr
         .collect()
 }
 
-/// Whether a topic with these configs takes imports instead of writes.
+/// Whether a topic with these configs accepts imports instead of Produce requests.
 pub(crate) fn is_mirror(configs: &Configs) -> bool {
     configs.contains_key(SOURCE_CONFIG) && !configs.contains_key(PROMOTED_CONFIG)
 }

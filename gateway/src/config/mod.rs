@@ -2,8 +2,8 @@
 //! that carry their values to other modules belong here. A flag overrides the environment, which
 //! overrides the file.
 //!
-//! [`keys`] is the one table of keys. A wrong value is an error that says which key, where it came
-//! from and what is allowed; a known key without effect, and an unknown one, are warnings.
+//! [`keys`] is the single table of keys. An invalid value is an error that names the key, its
+//! origin and the allowed values. Ignored and unknown keys cause warnings.
 
 pub(crate) mod admin;
 mod cluster;
@@ -50,29 +50,29 @@ pub use self::settings::{ConfigError, Origin, Setting, Settings, Unuse, Unused};
 pub use self::sources::{FileForm, read_environment, read_file};
 pub use self::text::read_text;
 
-/// How log lines look.
+/// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogFormat {
     /// Pretty on a terminal, JSON otherwise.
     Auto,
-    /// For people.
+    /// Human-readable text.
     Pretty,
-    /// For machines.
+    /// One JSON object per line.
     Json,
-    /// For machines, and for people who have to.
+    /// `key=value` pairs.
     Logfmt,
 }
 
-/// A checked configuration.
+/// A validated configuration.
 #[derive(Debug, Clone)]
 pub struct Config {
     /// `node.id`.
     pub broker_id: BrokerId,
-    /// `listeners` with what clients are told; at least one.
+    /// `listeners` with their advertised addresses; never empty.
     pub listeners: Vec<ListenerConfig>,
-    /// `admin.listen`; a loopback address where there is no token.
+    /// `admin.listen`; always a loopback address if there is no token.
     pub admin: SocketAddr,
-    /// What `admin.token.file` has.
+    /// The token in `admin.token.file`.
     pub admin_token: Option<admin_api::Token>,
     /// `enable.faults`.
     pub enable_faults: bool,
@@ -88,9 +88,9 @@ pub struct Config {
     pub journal_segment_bytes: u64,
     /// `journal.reserved.bytes`.
     pub reserve: Reserve,
-    /// What the broker's services use.
+    /// The settings of the broker's services.
     pub broker: BrokerConfig,
-    /// Limits of connections.
+    /// Connection limits.
     pub limits: Limits,
     /// `socket.request.max.bytes`.
     pub frame_max: usize,
@@ -102,15 +102,15 @@ pub struct Config {
     pub log_format: LogFormat,
     /// `logging.filter`.
     pub log_filter: String,
-    /// What the user should be told, once each.
+    /// Warnings to log at startup, without duplicates.
     pub warnings: Vec<String>,
 }
 
 impl Config {
-    /// Checks settings.
+    /// Validates the settings and builds the configuration.
     ///
     /// # Errors
-    /// The first value that is not allowed.
+    /// The first invalid value.
     pub fn new(settings: &Settings) -> Result<Self, ConfigError> {
         settings.check()?;
         let millis = |key| settings.number(key).map(Duration::from_millis);
@@ -153,7 +153,7 @@ impl Config {
                 connections_per_ip: settings.number("max.connections.per.ip")?,
                 idle: never(settings, "connections.max.idle.ms")?,
                 write_stall: millis("connections.write.stall.ms")?,
-                // -1 is not asked for.
+                // -1 keeps the OS default.
                 send_buffer: usize::try_from(settings.number::<i64>("socket.send.buffer.bytes")?)
                     .ok(),
             },
@@ -177,13 +177,13 @@ impl Config {
         })
     }
 
-    /// Everything that is wrong with the listeners.
+    /// All errors in the listener settings.
     pub fn wrong_listeners(settings: &Settings) -> Vec<ConfigError> {
         listeners::judged(settings, hostname).1
     }
 
-    /// What an acknowledgement means: the value of `flush.policy` in force, `memory` where nothing
-    /// outlives the process.
+    /// The durability of an acknowledged write: the `flush.policy` in effect, or `memory` for an
+    /// in-memory store.
     pub fn durability(&self) -> &'static str {
         match (&self.store, self.flush) {
             (store, _) if store.is_volatile() => "memory",
@@ -200,7 +200,7 @@ impl Endpoint {
     /// If the host name cannot be resolved.
     pub fn bind_addresses(&self) -> io::Result<Vec<SocketAddr>> {
         if self.host.is_empty() {
-            // Both families by one socket; without IPv6, the other.
+            // Try a dual-stack socket first, and fall back to IPv4.
             return Ok(vec![
                 SocketAddr::from(([0_u16; 8], self.port)),
                 SocketAddr::from(([0_u8; 4], self.port)),
@@ -266,7 +266,7 @@ fn broker(settings: &Settings, log_dir: String) -> Result<BrokerConfig, ConfigEr
     })
 }
 
-/// Milliseconds of which -1 is for ever.
+/// Reads a timeout in ms, where -1 means that it never expires.
 fn never(settings: &Settings, key: &str) -> Result<Duration, ConfigError> {
     let ms = settings.number::<i64>(key)?;
     Ok(u64::try_from(ms).map_or(Duration::MAX, Duration::from_millis))
@@ -276,7 +276,7 @@ fn interval(settings: &Settings, key: &str) -> Result<Duration, ConfigError> {
     settings.number(key).map(Duration::from_millis)
 }
 
-/// What clients are told of where the records are.
+/// The log directory that is reported to clients.
 fn log_dir(store: &StoreKind, data_dir: &Path) -> String {
     if *store == StoreKind::Memory {
         return "memory:".to_owned();
@@ -285,7 +285,7 @@ fn log_dir(store: &StoreKind, data_dir: &Path) -> String {
     whole.as_deref().unwrap_or(data_dir).display().to_string()
 }
 
-/// A budget in bytes; -1 is its default.
+/// Reads a memory budget in bytes; -1 and 0 select the key's default.
 fn queued_bytes(settings: &Settings, key: &str) -> Result<usize, ConfigError> {
     let bytes = match settings.number::<i64>(key)? {
         -1 | 0 => keys::find(key).and_then(|key| key.default.parse().ok()),

@@ -11,7 +11,7 @@ use crate::protocol::re2;
 pub(super) const PREFIX: &str = "config.providers";
 const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
 
-/// What placeholders are resolved from.
+/// The sources from which placeholders are resolved.
 pub(super) struct Providers<'a> {
     /// `config.providers` and the keys below it.
     pub(super) keys: &'a BTreeMap<String, String>,

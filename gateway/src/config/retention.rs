@@ -1,4 +1,4 @@
-//! How long records are kept: several keys for one value, the finer one first.
+//! Retention settings. Where several keys set one value, the key with the finest unit wins.
 
 use super::settings::{ConfigError, Settings};
 use crate::config::RetentionRules;
@@ -6,7 +6,7 @@ use crate::config::RetentionRules;
 const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 3_600_000;
 
-/// `log.retention.ms`, else `.minutes`, else `.hours`; no number below 0 is a limit.
+/// `log.retention.ms`, else `.minutes`, else `.hours`. A negative value means no limit.
 const RETENTION: [(&str, i64); 3] = [
     ("log.retention.ms", 1),
     ("log.retention.minutes", MINUTE_MS),
@@ -15,10 +15,10 @@ const RETENTION: [(&str, i64); 3] = [
 /// `log.roll.ms`, else `.hours`.
 const ROLL: [(&str, i64); 2] = [("log.roll.ms", 1), ("log.roll.hours", HOUR_MS)];
 
-/// What holds for topics that set nothing of their own.
+/// The default retention rules of topics.
 ///
 /// # Errors
-/// If records are to be kept for no time at all.
+/// If the retention time is 0, or a value is not a valid integer.
 pub(super) fn rules(settings: &Settings) -> Result<RetentionRules, ConfigError> {
     let defaults = RetentionRules::default();
     let (name, retention_ms) =
@@ -35,10 +35,10 @@ pub(super) fn rules(settings: &Settings) -> Result<RetentionRules, ConfigError> 
     })
 }
 
-/// The settings as clients are shown them: a coarser key stands under the name of the finest.
+/// The settings as reported to clients: a value in minutes or hours also sets its `.ms` key.
 ///
 /// # Errors
-/// As of [`rules`].
+/// If a value is not an integer.
 pub(super) fn shown(settings: &Settings) -> Result<Settings, ConfigError> {
     let mut shown = settings.clone();
     for keys in [&RETENTION[..], &ROLL[..]] {
@@ -52,7 +52,7 @@ pub(super) fn shown(settings: &Settings) -> Result<Settings, ConfigError> {
     Ok(shown)
 }
 
-/// The first of `keys` that was given, in ms.
+/// The name and value, in ms, of the first of `keys` that is set.
 fn first_given(
     settings: &Settings,
     keys: &[(&'static str, i64)],

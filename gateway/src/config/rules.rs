@@ -9,32 +9,32 @@ pub enum TimestampType {
     LogAppendTime,
 }
 
-/// The configs of a topic that decide about a batch.
+/// The topic configs that control batch validation, retention and compaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicRules {
     /// `max.message.bytes`: largest batch in bytes, as sent, header included.
     pub max_message_bytes: i64,
     /// `message.timestamp.type`.
     pub timestamp_type: TimestampType,
-    /// `message.timestamp.before.max.ms`: how far a timestamp may lie in the past.
+    /// `message.timestamp.before.max.ms`: how far in the past a timestamp may be.
     pub timestamp_before_max_ms: i64,
-    /// `message.timestamp.after.max.ms`: how far a timestamp may lie in the future.
+    /// `message.timestamp.after.max.ms`: how far in the future a timestamp may be.
     pub timestamp_after_max_ms: i64,
     /// `cleanup.policy` contains compact: every record needs a key.
     pub compact: bool,
     /// `validate` is full: compressed batches are decompressed and their records checked. Those of
     /// a compacted topic always are.
     pub unpack: bool,
-    /// `cleanup.policy` contains delete: old records go.
+    /// `cleanup.policy` contains delete: retention applies.
     pub delete: bool,
-    /// When records go.
+    /// The retention limits.
     pub retention: RetentionRules,
-    /// When records that are not the newest of their key go, if `compact`.
+    /// The compaction settings, which apply if `compact` is set.
     pub compaction: CompactionRules,
 }
 
 impl TopicRules {
-    /// Whether the records of compressed batches have to be looked at.
+    /// Whether compressed batches must be decompressed to validate their records.
     pub fn look_inside(&self) -> bool {
         self.unpack || self.compact
     }
@@ -57,16 +57,17 @@ impl Default for TopicRules {
     }
 }
 
-/// What of a topic's configs deletes its records.
+/// The retention configs of a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RetentionRules {
-    /// `retention.ms`: a segment whose largest timestamp is further back goes. -1: never.
+    /// `retention.ms`: a segment is deleted once its largest timestamp is older. -1: no limit.
     pub retention_ms: i64,
-    /// `retention.bytes`: the oldest segments go while the others have as many. -1: never.
+    /// `retention.bytes`: the oldest segment is deleted while the rest total at least this size.
+    /// -1: no limit.
     pub retention_bytes: i64,
-    /// `segment.bytes`: how large a segment gets.
+    /// `segment.bytes`: the size at which a segment rolls.
     pub segment_bytes: i64,
-    /// `segment.ms`: how far the timestamps of a segment reach from its first one.
+    /// `segment.ms`: a segment rolls when its timestamps reach this far past its first one.
     pub segment_ms: i64,
 }
 
@@ -82,19 +83,19 @@ impl Default for RetentionRules {
     }
 }
 
-/// Parts of [`CompactionRules::min_dirty_ratio`] that make a whole.
+/// A [`CompactionRules::min_dirty_ratio`] of 1.0, in millionths.
 pub const WHOLE: u32 = 1_000_000;
 
-/// What of a topic's configs compacts its records.
+/// The compaction configs of a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CompactionRules {
     /// `min.cleanable.dirty.ratio`, in millionths.
     pub min_dirty_ratio: u32,
-    /// `min.compaction.lag.ms`: a record is left alone for so long.
+    /// `min.compaction.lag.ms`: younger records are not compacted.
     pub min_lag_ms: i64,
-    /// `max.compaction.lag.ms`: after so long a record is compacted, however few there are.
+    /// `max.compaction.lag.ms`: older records are compacted regardless of the dirty ratio.
     pub max_lag_ms: i64,
-    /// `delete.retention.ms`: how long a tombstone stays.
+    /// `delete.retention.ms`: how long a tombstone is retained.
     pub delete_retention_ms: i64,
 }
 
@@ -111,7 +112,7 @@ impl Default for CompactionRules {
 }
 
 impl CompactionRules {
-    /// Whether all that goes by `other` may go by these, too.
+    /// Whether these rules allow removing every record that `other` allows removing.
     pub fn allow(&self, other: &Self) -> bool {
         self.min_lag_ms <= other.min_lag_ms && self.delete_retention_ms <= other.delete_retention_ms
     }

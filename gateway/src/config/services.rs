@@ -1,4 +1,4 @@
-//! The configuration of the listeners, the broker and the store, as each of them takes it.
+//! The configuration structs of the listeners, the broker and the store.
 
 use std::num::NonZeroU64;
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use coordinator::service::txns::TxnConfig;
 
 use super::{Settings, TopicRules};
 
-/// What of the configuration the broker's services use.
+/// The settings of the broker's services.
 #[derive(Debug, Clone)]
 pub struct BrokerConfig {
     /// `num.partitions`.
@@ -31,17 +31,17 @@ pub struct BrokerConfig {
     pub producer_id_expiration_ms: i64,
     /// `producer.id.expiration.check.interval.ms`.
     pub producer_id_check_interval: Duration,
-    /// `log.initial.task.delay.ms`: when retention is looked for first.
+    /// `log.initial.task.delay.ms`: the delay before the first retention check.
     pub retention_initial_delay: Duration,
     /// `log.retention.check.interval.ms`.
     pub retention_check_interval: Duration,
     /// `log.cleaner.*`.
     pub cleaner: CleanerConfig,
-    /// Rules of topics that set none of their own, until others are set while the broker runs.
+    /// The topic defaults at startup. Dynamic broker configs override them.
     pub topic_defaults: TopicRules,
-    /// Groups.
+    /// The group coordinator's settings.
     pub groups: GroupConfig,
-    /// Transactions.
+    /// The transaction coordinator's settings.
     pub txns: TxnConfig,
     /// `transaction.partition.verification.enable`.
     pub txn_partition_verification: bool,
@@ -53,7 +53,7 @@ pub struct BrokerConfig {
     pub txn_reconcile_interval: Duration,
     /// `transaction.poll.interval.ms`.
     pub txn_poll_interval: Duration,
-    /// Where records are, for people: the directory, or `memory:`.
+    /// The log directory that is reported to clients: a path, or `memory:`.
     pub log_dir: String,
     /// Every key as it was given, for DescribeConfigs.
     pub settings: Arc<Settings>,
@@ -79,22 +79,22 @@ pub enum StoreKind {
     Sled,
     /// sled databases on the volume.
     Kv {
-        /// The directory that the volume's root is.
+        /// The root directory of the volume.
         root: PathBuf,
     },
-    /// Nowhere: they end with the process.
+    /// In memory; records are lost when the process exits.
     Memory,
-    /// Nowhere, and by the rules of the worst store there may be.
+    /// In memory, with the weakest behavior that the `LogStore` contract allows.
     Strict {
-        /// The outcome of every so-manieth group stays unknown; 0: of none.
+        /// Every nth group commit has an uncertain outcome; 0 disables this.
         uncertain_every: u64,
     },
-    /// On a server.
+    /// In PostgreSQL or S3.
     Remote(store_adapter::server::Server),
 }
 
 impl StoreKind {
-    /// What metrics call it.
+    /// The store's name in metric labels.
     pub fn label(&self) -> &'static str {
         match self {
             Self::Sled => "sled",
@@ -105,24 +105,23 @@ impl StoreKind {
         }
     }
 
-    /// Whether what it keeps ends with the process.
+    /// Whether records are lost when the process exits.
     pub fn is_volatile(&self) -> bool {
         matches!(self, Self::Memory | Self::Strict { .. })
     }
 }
 
-/// Limits of all listeners together.
+/// Connection limits, shared by all listeners.
 #[derive(Debug, Clone)]
 pub struct Limits {
-    /// Open connections.
+    /// Maximum open connections.
     pub connections: usize,
-    /// Open connections from one address.
+    /// Maximum open connections from one IP address.
     pub connections_per_ip: usize,
-    /// A connection on which nothing happens is closed after this time.
+    /// An idle connection is closed after this time.
     pub idle: Duration,
-    /// A peer that does not take its answers is closed after this time.
+    /// A connection whose client does not read its responses is closed after this time.
     pub write_stall: Duration,
-    /// What the system is asked to buffer of one connection's answers, bytes; `None` leaves it to
-    /// the system.
+    /// The socket's send buffer size in bytes; `None` keeps the OS default.
     pub send_buffer: Option<usize>,
 }

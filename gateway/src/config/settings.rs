@@ -13,15 +13,15 @@ use super::topic_config::keys::ConfigType;
 /// Where a value came from.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Origin {
-    /// The table of keys.
+    /// The default from the table of keys.
     Default,
-    /// A line of the file, 0 if it is not known.
+    /// A file and line number; the line is 0 if unknown.
     File(String, usize),
     /// An environment variable.
     Environment(String),
-    /// A flag of the command.
+    /// A command-line flag.
     Flag(&'static str),
-    /// A call of the library.
+    /// A program that embeds the broker as a library.
     Library,
 }
 
@@ -29,12 +29,12 @@ impl Origin {
     /// The flag that replaces a default. Every other source overrides it.
     pub const DEFAULT_FLAG: Self = Self::Flag("--default");
 
-    /// Whether the value is a default: of the table of keys, or of [`Origin::DEFAULT_FLAG`].
+    /// Whether the value is a default, from the table of keys or from [`Origin::DEFAULT_FLAG`].
     pub(super) fn is_default(&self) -> bool {
         matches!(*self, Self::Default) || *self == Self::DEFAULT_FLAG
     }
 
-    /// Whether neither of the two has precedence over the other.
+    /// Whether both origins have the same precedence.
     fn is_beside(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::File(a, _), Self::File(b, _)) => a == b,
@@ -64,29 +64,29 @@ impl fmt::Display for Origin {
 /// A value and where it came from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Setting {
-    /// As it was written.
+    /// The unparsed value.
     pub value: String,
-    /// Where.
+    /// The source of the value.
     pub origin: Origin,
 }
 
-/// A key that was given and has no effect. What it was set to is not kept: it may be a secret.
+/// A key that was set but has no effect. Its value is not kept, because it may be a secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unused {
-    /// As it was written.
+    /// The key as it was written.
     pub name: String,
-    /// Where.
+    /// The source that set it.
     pub origin: Origin,
-    /// Why.
+    /// Why it has no effect.
     pub why: Unuse,
 }
 
 /// Why a key has no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unuse {
-    /// It is Kafka's; the reason completes "ignored because".
+    /// A Kafka key that Fencepost ignores. The reason completes "ignored because".
     Ignored(&'static str),
-    /// Nobody knows it, though perhaps this one was meant.
+    /// An unknown key, with the known key that was probably meant.
     Unknown(Option<&'static str>),
 }
 
@@ -123,7 +123,7 @@ pub enum ConfigError {
         /// The valid values. The text completes "must be".
         allowed: String,
     },
-    /// A file that cannot be read or is not in its format.
+    /// A file that is unreadable or malformed.
     #[error("failed to load configuration file {path}: {why}")]
     File {
         /// The file.
@@ -134,7 +134,7 @@ pub enum ConfigError {
     /// A flag that is not in the form key=value.
     #[error("--override {0:?}: must be in the form key=value")]
     Override(String),
-    /// Keys without effect where none are allowed.
+    /// Ignored or unknown keys under `--strict-config`.
     #[error("--strict-config rejects ignored and unknown keys: {0}")]
     Strict(String),
 }
@@ -142,11 +142,11 @@ pub enum ConfigError {
 /// Completes "ignored because" for a value that only Kafka supports.
 const NEAREST_APPLIES: &str = "that value is not supported; the nearest supported one applies";
 
-/// Every value that was given, by key; a later layer wins.
+/// All configured values, by key. A later source overrides an earlier one.
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
     given: BTreeMap<&'static str, Setting>,
-    /// By which of its names a key was given.
+    /// The name or alias by which each key was set.
     named: BTreeMap<&'static str, String>,
     /// Two names of a key that disagree in one source, and placeholders without a value.
     conflicts: Vec<ConfigError>,
@@ -163,8 +163,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Sets a value over what was set before. Keys that have no effect or are not known become
-    /// warnings.
+    /// Sets a value, overriding any earlier one. Ignored and unknown keys cause warnings.
     pub fn set(&mut self, name: &str, value: &str, origin: Origin) {
         let value = value.trim();
         if name.starts_with(providers::PREFIX) {
@@ -262,7 +261,8 @@ impl Settings {
         }
     }
 
-    /// Kafka refuses `node.id` beside another `broker.id`; which of two is meant nobody can tell.
+    /// Records an error if one source gives two aliases of a key different values. Kafka does the
+    /// same for `node.id` and `broker.id`.
     fn note_conflict(&mut self, key: &Key, name: &str, value: &str, origin: &Origin) {
         let (Some(before), Some(named)) = (self.given.get(key.name), self.named.get(key.name))
         else {
@@ -311,17 +311,17 @@ impl Settings {
         self.given.iter().map(|(name, setting)| (*name, setting))
     }
 
-    /// The TLS and SASL keys that were given for single listeners. Secrets are masked.
+    /// The TLS and SASL keys that were set with a listener prefix. Secrets are masked.
     pub fn of_listeners(&self) -> impl Iterator<Item = (&str, Setting)> {
         self.security.of_listeners()
     }
 
-    /// What the user should be told, once each.
+    /// Warnings for the user, without duplicates.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
     }
 
-    /// The value in force.
+    /// The value in effect: the configured one, or else the default.
     pub fn get(&self, name: &str) -> Setting {
         self.given.get(name).cloned().unwrap_or_else(|| Setting {
             value: keys::find(name).map_or("", |key| key.default).to_owned(),
@@ -334,15 +334,15 @@ impl Settings {
         self.given.get(name)
     }
 
-    /// Checks every value that was given against its row.
+    /// Validates every configured value.
     ///
     /// # Errors
-    /// The first that is not allowed.
+    /// The first invalid value.
     pub fn check(&self) -> Result<(), ConfigError> {
         self.wrong().next().map_or(Ok(()), Err)
     }
 
-    /// Every value that its row does not allow.
+    /// The errors of all invalid values, conflicting aliases and unresolved placeholders.
     pub fn wrong(&self) -> impl Iterator<Item = ConfigError> {
         let given = self.given.iter();
         let wrong = given.filter_map(|(name, setting)| check(keys::find(name)?, setting).err());
@@ -357,10 +357,10 @@ impl Settings {
         wrong.chain(ignored).chain(self.conflicts.iter().cloned())
     }
 
-    /// A number, within the limits of its row and of `T`.
+    /// Parses a value as an integer. [`Self::check`] validates the key's own range.
     ///
     /// # Errors
-    /// If it is none.
+    /// If the value is not an integer that fits in `T`.
     pub fn number<T: TryFrom<i64>>(&self, name: &str) -> Result<T, ConfigError> {
         let setting = self.get(name);
         let number = setting.value.parse::<i64>().ok();
@@ -386,10 +386,10 @@ impl Settings {
     }
 }
 
-/// Whether the row of a key allows a value; any where there is no row.
+/// Validates a value against its key's definition. An unknown key accepts any value.
 ///
 /// # Errors
-/// What is allowed.
+/// A description of the allowed values.
 pub(crate) fn check_value(name: &str, value: &str) -> Result<(), String> {
     match keys::find(name) {
         Some(key) if !allows(key, value) => Err(key.kind.allowed()),

@@ -8,10 +8,10 @@ use super::{properties, read_text};
 /// Largest configuration file, MiB.
 pub(super) const FILE_MIB_MAX: u64 = 1;
 
-/// Where the images of Confluent, Apache and Bitnami take the id of a new cluster from.
+/// The variables from which the Confluent, Apache and Bitnami images read a new cluster's ID.
 const CLUSTER_ID_VARIABLES: [&str; 2] = ["CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID"];
 
-/// Variables that Kafka's container image reads for itself: they are no keys.
+/// Variables that configure Kafka's container image, not the broker.
 const IMAGE_VARIABLES: &[&str] = &[
     "KAFKA_VERSION",
     "KAFKA_KRAFT_CLUSTER_ID",
@@ -29,7 +29,7 @@ const IMAGE_VARIABLES: &[&str] = &[
     "KAFKA_JMX_HOSTNAME",
 ];
 
-/// The form of a configuration file.
+/// The format of a configuration file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FileForm {
     /// Java's properties.
@@ -39,7 +39,7 @@ pub enum FileForm {
 }
 
 impl FileForm {
-    /// That of a file: `.properties` is Java's, anything else TOML.
+    /// Picks the format by extension: Java properties for `.properties`, otherwise TOML.
     pub fn of(path: &Path) -> Self {
         let extension = path.extension();
         if extension.is_some_and(|extension| extension.eq_ignore_ascii_case("properties")) {
@@ -53,7 +53,7 @@ impl FileForm {
 /// Adds the settings of a file.
 ///
 /// # Errors
-/// If it cannot be read or is not in its form.
+/// If the file is unreadable or malformed.
 pub fn read_file(settings: &mut Settings, path: &Path, form: FileForm) -> Result<(), ConfigError> {
     let fail = |why: String| ConfigError::File {
         path: path.display().to_string(),
@@ -89,15 +89,14 @@ pub fn read_file(settings: &mut Settings, path: &Path, form: FileForm) -> Result
     Ok(())
 }
 
-/// Adds the settings of the environment: `KAFKA_*` and Bitnami's `KAFKA_CFG_*` by the mapping of
-/// Kafka's image, and `FENCEPOST_*`, which wins, with `__` between section and key, or as in the
-/// image.
+/// Adds the settings from environment variables. `KAFKA_*` and Bitnami's `KAFKA_CFG_*` map to keys
+/// as in Kafka's image. `FENCEPOST_*` overrides them, and also accepts `__` for a dot.
 pub fn read_environment(
     settings: &mut Settings,
     variables: impl IntoIterator<Item = (String, String)>,
 ) {
     let mut variables: Vec<_> = variables.into_iter().collect();
-    // By name, so that warnings come in the same order each time; FENCEPOST_ would come first.
+    // Sort for a stable order of warnings. The loop over prefixes decides precedence.
     variables.sort();
     for (name, value) in &variables {
         if CLUSTER_ID_VARIABLES.contains(&name.as_str()) {
@@ -121,7 +120,7 @@ pub fn read_environment(
     }
 }
 
-/// `LOG__DIRS_X` style to key: `___` is `-`, `__` is `_`, `_` is `.`.
+/// Converts a variable name to a key: `___` is `-`, `__` is `_`, `_` is `.`.
 fn key_of_variable(rest: &str) -> String {
     rest.to_ascii_lowercase()
         .replace("___", "-")

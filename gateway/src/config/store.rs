@@ -22,7 +22,7 @@ impl fmt::Debug for Password {
     }
 }
 
-/// Where a URL has a password between its user and its host, even one that is not encoded.
+/// Finds the password between a URL's user and host, even if it is not percent-encoded.
 fn password_range(url: &str) -> Option<Range<usize>> {
     let user = url.find("//").filter(|_| !url.starts_with("sled:"))? + 2;
     let host = url.rfind('@')?;

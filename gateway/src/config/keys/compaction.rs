@@ -1,4 +1,4 @@
-//! What compaction leaves of records that are not the newest of their key, and when.
+//! Keys of log compaction.
 
 use super::{Key, Kind, MILLIS, used};
 

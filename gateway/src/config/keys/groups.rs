@@ -7,7 +7,7 @@ const GROUP_MILLIS: Kind = Kind::Int {
     max: i32::MAX as i64,
 };
 
-/// In the order of the docs, behind the others.
+/// The group keys, in the order of the docs.
 pub(super) const KEYS: &[Key] = &[
     used(
         "group.initial.rebalance.delay.ms",

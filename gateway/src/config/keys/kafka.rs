@@ -1,9 +1,9 @@
-//! The keys that Apache Kafka 4.3.1 shows of a broker, with its types and defaults: DescribeConfigs
-//! shows those, too, that have no effect here.
+//! The broker configs that Apache Kafka 4.3.1 describes, with their types and defaults.
+//! DescribeConfigs returns all of them, including those that have no effect here.
 
 use crate::config::topic_config::keys::ConfigType;
 
-/// A key as Kafka has it.
+/// Kafka's definition of a broker config.
 #[derive(Debug, Clone, Copy)]
 pub struct KafkaKey {
     /// Its name.
@@ -25,7 +25,7 @@ macro_rules! default {
 
 macro_rules! keys {
     ($($name:literal $kind:ident $($default:literal)?;)*) => {
-        /// All of them, in order of names.
+        /// All of Kafka's broker configs, sorted by name.
         pub const KAFKA_KEYS: &[KafkaKey] = &[$(KafkaKey {
             name: $name,
             config_type: ConfigType::$kind,
@@ -34,7 +34,7 @@ macro_rules! keys {
     };
 }
 
-/// The row of a name.
+/// Finds a config by name.
 pub fn find(name: &str) -> Option<&'static KafkaKey> {
     let at = KAFKA_KEYS.binary_search_by_key(&name, |key| key.name);
     at.ok().and_then(|at| KAFKA_KEYS.get(at))
@@ -399,7 +399,7 @@ mod tests {
         for key in KAFKA_KEYS {
             let used = find_row(key.name).is_some_and(|row| row.effect == Effect::Used);
             assert!(used || ignored_because(key.name).is_some(), "{}", key.name);
-            // A secret is told to nobody, and none has a default.
+            // Passwords are never returned to clients, and none has a default.
             assert!(key.config_type != ConfigType::Password || key.default.is_none());
         }
     }

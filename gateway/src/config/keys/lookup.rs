@@ -1,14 +1,14 @@
-//! Names of keys, and names that are nearly one.
+//! Key lookup by name, and suggestions for misspelled names.
 
 use super::super::ignored::FAMILIES;
 use super::{Effect, Key, all, kafka};
 
-/// The row of a name or alias.
+/// Finds a key by name or alias.
 pub fn find(name: &str) -> Option<&'static Key> {
     all().find(|key| key.name == name || key.aliases.contains(&name))
 }
 
-/// Why a key of Kafka's has no effect, if it is one and has none.
+/// Why a Kafka key is ignored; `None` if the key has an effect or is unknown.
 pub fn ignored_because(name: &str) -> Option<&'static str> {
     match find(name) {
         Some(key) => match key.effect {
@@ -23,13 +23,13 @@ pub fn ignored_because(name: &str) -> Option<&'static str> {
     }
 }
 
-/// Whether a name that Kafka does not have is nearly one of ours.
+/// Whether a name is unknown to Kafka and within three edits of a known key.
 fn is_typo(name: &str) -> bool {
     let near = |known| distance(name, known) <= 3;
     kafka::find(name).is_none() && closest(name).is_some_and(near)
 }
 
-/// The known name that `name` is most likely a typing mistake of.
+/// The known key that `name` most likely misspells.
 pub fn closest(name: &str) -> Option<&'static str> {
     let names = all().flat_map(|key| std::iter::once(key.name).chain(key.aliases.iter().copied()));
     names

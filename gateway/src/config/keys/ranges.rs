@@ -1,5 +1,5 @@
-//! Which values Apache Kafka 4.3.1 accepts where the table of keys does not say: for keys without
-//! effect, and where Kafka's range is wider than ours.
+//! The values that Apache Kafka 4.3.1 accepts, where they differ from the table of keys: for
+//! ignored keys, and where Kafka's range is wider than ours.
 
 use super::{Key, Kind, kafka};
 use crate::config::topic_config::keys::ConfigType;
@@ -76,7 +76,7 @@ const DYNAMIC: &[(&str, ConfigType)] = &[
     ),
 ];
 
-/// The type of such a key.
+/// The type of a dynamic broker key.
 pub(crate) fn dynamic_type(name: &str) -> Option<ConfigType> {
     let found = DYNAMIC.iter().find(|(known, _)| *known == name);
     found.map(|(_, config_type)| *config_type)
@@ -108,11 +108,11 @@ pub(crate) fn check(name: &str, config_type: ConfigType, value: &str) -> Result<
     checked.map_err(|allowed| format!("must be {allowed}"))
 }
 
-/// The same for a broker's key in its start-up configuration. Of a key that is not dynamic, only
-/// the type is known.
+/// Like [`check`], for an ignored broker key at startup. Keys that are not dynamic are checked only
+/// for their type, except `min.insync.replicas`.
 ///
 /// # Errors
-/// What is allowed.
+/// A description of the allowed values.
 pub(in crate::config) fn check_ignored(name: &str, value: &str) -> Result<(), String> {
     let Some(key) = kafka::find(name).filter(|_| !value.is_empty()) else {
         return Ok(());

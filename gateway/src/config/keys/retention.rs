@@ -1,4 +1,4 @@
-//! How long records are kept, and how full the disk may get.
+//! Keys of retention and of disk usage limits.
 
 use super::{COUNT, Key, Kind, MILLIS, used};
 

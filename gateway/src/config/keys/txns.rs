@@ -2,7 +2,7 @@
 
 use super::{COUNT, Key, Kind, MILLIS, used};
 
-/// In the order of the docs, behind the others.
+/// The transaction keys, in the order of the docs.
 pub(super) const KEYS: &[Key] = &[
     used(
         "transaction.version",

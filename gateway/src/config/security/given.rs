@@ -70,7 +70,7 @@ pub(in crate::config) fn shown<'a>(name: &str, value: &'a str) -> &'a str {
 
 #[derive(Clone)]
 struct Entry {
-    /// As it was written.
+    /// The key as it was written.
     name: String,
     setting: Setting,
     /// Why a placeholder in the value cannot be resolved.

@@ -46,7 +46,7 @@ pub(crate) struct Mechanism {
 
 pub(crate) struct Sasl {
     pub(crate) mechanisms: Vec<Mechanism>,
-    /// Of the PLAIN users.
+    /// The passwords of the PLAIN users, by user name.
     pub(crate) passwords: BTreeMap<String, String>,
     pub(crate) frame_max: usize,
 }
@@ -69,7 +69,7 @@ pub(crate) struct ListenerSecurity {
 #[derive(Debug)]
 pub(crate) struct Authorizer {
     pub(crate) super_users: BTreeSet<String>,
-    /// The decision about a resource without ACLs.
+    /// Whether access to a resource without ACLs is allowed.
     pub(crate) allows_unlisted: bool,
 }
 

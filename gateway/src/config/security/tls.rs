@@ -151,7 +151,7 @@ fn reject_two_sources(scope: &Scope, keys: &[&str]) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// What these keys hold, and the first of them that is set.
+/// Loads the store that `keys` configure. Also returns the first of them that is set.
 fn store(
     scope: &Scope,
     (keys, type_key): (&[&'static str], &str),

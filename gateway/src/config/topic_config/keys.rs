@@ -1,4 +1,4 @@
-//! The table of topic configs: every one that Kafka 4.3 lists, with what it does here.
+//! The table of topic configs: all that Kafka 4.3 lists, each with its effect here.
 
 use super::served;
 use crate::config::TopicRules;
@@ -10,17 +10,17 @@ use crate::protocol::import::{COPIED_CONFIG, PROMOTED_CONFIG, SOURCE_CONFIG};
 pub enum ConfigType {
     /// `true` or `false`.
     Boolean = 1,
-    /// Text.
+    /// A string.
     String = 2,
-    /// 32 bits.
+    /// A 32-bit integer.
     Int = 3,
-    /// 16 bits.
+    /// A 16-bit integer.
     Short = 4,
-    /// 64 bits.
+    /// A 64-bit integer.
     Long = 5,
     /// A decimal number.
     Double = 6,
-    /// Texts, divided by commas.
+    /// A comma-separated list.
     List = 7,
     /// The name of a Java class.
     Class = 8,
@@ -45,10 +45,10 @@ impl ConfigType {
     }
 }
 
-/// What happens to a value.
+/// How the broker uses a config's value.
 #[derive(Clone, Copy)]
 pub enum Use {
-    /// It takes effect. The function checks it, and applies it if the rules of a topic hold it.
+    /// It takes effect. The function validates it and sets its field of [`TopicRules`], if any.
     Rules(fn(&mut TopicRules, &str) -> Result<(), String>),
     /// It is checked, stored and described, but has no effect. The broker always behaves as with
     /// Kafka's default, and as with this value if there is one.
@@ -73,11 +73,11 @@ pub struct TopicKey {
     pub config_type: ConfigType,
     /// Kafka's default.
     pub default: &'static str,
-    /// The broker's key that gives the value of topics that set none.
+    /// The broker config that supplies the default.
     pub broker: Option<&'static str>,
-    /// What it is for.
+    /// The description.
     pub doc: &'static str,
-    /// What happens to a value.
+    /// How the broker uses the value.
     pub usage: Use,
 }
 
@@ -85,7 +85,7 @@ const NO_EFFECT: Use = Use::Fixed(None);
 
 macro_rules! keys {
     ($($name:literal $kind:ident $default:literal $broker:expr, $usage:expr, $doc:literal;)*) => {
-        /// Every topic config, in order of names.
+        /// Every topic config, sorted by name.
         pub const TOPIC_KEYS: &[TopicKey] = &[$(TopicKey {
             name: $name,
             config_type: ConfigType::$kind,
@@ -184,7 +184,7 @@ keys! {
         NO_EFFECT, "Whether an out-of-sync replica can be elected leader.";
 }
 
-/// The row of a name.
+/// Finds a topic config by name.
 pub fn find(name: &str) -> Option<&'static TopicKey> {
     let mut all = TOPIC_KEYS.iter().chain(UNLISTED);
     all.find(|key| key.name == name)
@@ -225,13 +225,12 @@ const INTERNAL: TopicKey = TopicKey {
     usage: NO_EFFECT,
 };
 
-/// The row whose value for topics that set none is a broker's config of this name: what can be set
-/// of a broker that runs.
+/// Finds the topic config whose default comes from the dynamic broker config `name`.
 pub fn find_dynamic(name: &str) -> Option<&'static TopicKey> {
     TOPIC_KEYS.iter().find(|key| key.broker == Some(name))
 }
 
-/// The number of every type that has one; `None` if `value` is none.
+/// Whether two strings are the same value of a type. A malformed number equals nothing.
 pub(super) fn same(config_type: ConfigType, one: &str, other: &str) -> bool {
     match config_type {
         ConfigType::Short | ConfigType::Int | ConfigType::Long => {

@@ -1,5 +1,5 @@
-//! Topic configs, by Kafka's names. Every valid config of Kafka's is accepted, also one that has
-//! no effect here.
+//! Topic configs, by Kafka's names. Every valid Kafka config is accepted, even if it has no effect
+//! here.
 
 pub mod keys;
 mod served;
@@ -17,26 +17,26 @@ pub use self::keys::TOPIC_KEYS;
 pub use self::served::millionths;
 pub(super) use self::served::policies;
 
-/// What a client wants of one config.
+/// An IncrementalAlterConfigs operation on one config.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ConfigOp {
-    /// This value from now on.
+    /// Sets the value.
     Set(String),
-    /// The broker's value from now on.
+    /// Reverts to the default.
     Delete,
-    /// These entries join the list.
+    /// Adds these entries to a list.
     Append(String),
-    /// These entries leave the list.
+    /// Removes these entries from a list.
     Subtract(String),
 }
 
-/// What configs that are stored come to.
+/// The result of applying stored configs.
 #[derive(Debug)]
 pub struct Applied {
-    /// The broker's defaults with the configs over them, as far as they apply.
+    /// The defaults, overridden by the valid configs.
     pub rules: TopicRules,
-    /// Why the others do not apply: their key or value is not known here (another version wrote
-    /// it, or a person), or it does not go with the broker's.
+    /// Why each other config was rejected: its key or value is unknown (written by another version
+    /// or by hand), or it conflicts with the broker's defaults.
     pub refused: Vec<String>,
 }
 
@@ -55,7 +55,7 @@ pub fn rules(
     }
 }
 
-/// The same for configs that are stored, whatever they are.
+/// Like [`rules`], for stored configs: invalid ones are skipped and reported.
 pub fn applied(defaults: &TopicRules, configs: &BTreeMap<String, String>) -> Applied {
     let find = |name: &str, _: &str| {
         let key = keys::find(name).map(Some);
@@ -65,8 +65,7 @@ pub fn applied(defaults: &TopicRules, configs: &BTreeMap<String, String>) -> App
     apply_all(defaults, configs, find, lags)
 }
 
-/// What topics that set nothing have, where these configs of their broker were set while it ran,
-/// over what it was started with.
+/// The topic defaults after applying dynamic broker configs over the startup values.
 pub fn applied_to_broker(started: &TopicRules, configs: &BTreeMap<String, String>) -> Applied {
     let find = |name: &str, value: &str| {
         let Some(key) = keys::find_dynamic(name) else {
@@ -76,7 +75,7 @@ pub fn applied_to_broker(started: &TopicRules, configs: &BTreeMap<String, String
             let why = format!("The value of {name} must be at most {DYNAMIC_LEN_MAX} bytes long");
             return Err(why);
         }
-        // A topic may keep its records for no time at all, a broker not.
+        // A retention time of 0 is valid for a topic, but not for a broker.
         let nothing = name == "log.retention.ms" && keys::same(key.config_type, value, "0");
         match config::check_value(name, value.trim()) {
             Ok(()) if nothing => Err(invalid(name, value, "must be -1 (no limit) or at least 1")),
@@ -91,7 +90,7 @@ pub fn applied_to_broker(started: &TopicRules, configs: &BTreeMap<String, String
     apply_all(started, configs, find, lags)
 }
 
-/// Checks a dynamic broker config that is no default of topics. As in Kafka, an unknown one is
+/// Validates a dynamic broker config that is not a topic default. As in Kafka, an unknown one is
 /// accepted.
 fn check_other_of_broker(name: &str, value: &str) -> Result<(), String> {
     if let Some(config_type) = ranges::dynamic_type(name) {
@@ -115,7 +114,7 @@ pub(crate) fn hide_unknown(configs: &mut BTreeMap<String, String>) {
     }
 }
 
-/// Whether a topic config at this value asks for something that does not happen here.
+/// Whether an ignored topic config is set to a value other than its default.
 pub(crate) fn has_no_effect(key: &TopicKey, value: &str) -> bool {
     matches!(key.usage, Use::Fixed(_)) && !keys::same(key.config_type, value.trim(), key.default)
 }
@@ -131,7 +130,7 @@ pub(crate) fn compression<'a>(value_of: impl Fn(&str) -> Option<&'a str>) -> Opt
     Some(level.map_or(compression, |level| compression.with_level(level)))
 }
 
-/// Longest value of a config of a broker that is set while it runs, in bytes.
+/// The maximum length in bytes of a topic default that is set as a dynamic broker config.
 const DYNAMIC_LEN_MAX: usize = 100;
 
 fn apply_all(
@@ -157,7 +156,7 @@ fn apply_all(
         refused.push(format!(
             "conflict topic config setting {min} ({min_lag_ms}) > {max} ({max_lag_ms})"
         ));
-        // Neither: what is told of them is not told again of every topic that has other configs.
+        // Revert both, so that a conflict in the broker's defaults is not reported for every topic.
         rules.compaction.min_lag_ms = defaults.compaction.min_lag_ms;
         rules.compaction.max_lag_ms = defaults.compaction.max_lag_ms;
     }
@@ -180,22 +179,21 @@ fn invalid(name: &str, value: &str, why: &str) -> String {
     format!("Invalid value {value} for configuration {name}: {why}")
 }
 
-/// Whether configs may be changed: all apply, but for those that did not before. So they can be
-/// mended one by one.
+/// Checks that a change adds no invalid config. Configs that were already invalid may remain, so
+/// that they can be fixed one at a time.
 ///
 /// # Errors
-/// Why the first does not apply that did before, or was not there.
+/// The first rejection in `after` that is not in `before`.
 pub fn check_change(before: &Applied, after: &Applied) -> Result<(), String> {
     let mut refused = after.refused.iter();
     let why = refused.find(|why| !before.refused.contains(why));
     why.cloned().map_or(Ok(()), Err)
 }
 
-/// Configs after `ops`, of what has the keys that `find` finds; what was set before and is not
-/// named stays.
+/// Applies `ops` to `current` and keeps the other configs. `find` looks up a key's definition.
 ///
 /// # Errors
-/// [`TopicError::InvalidConfig`] for a list operation on what is no list.
+/// [`TopicError::InvalidConfig`] for a list operation on a config that is not a list.
 pub fn change(
     current: &BTreeMap<String, String>,
     ops: &[(String, ConfigOp)],

@@ -32,7 +32,7 @@ pub(super) fn retention_ms(rules: &mut TopicRules, value: &str) -> Result<(), St
 }
 
 pub(super) fn retention_bytes(rules: &mut TopicRules, value: &str) -> Result<(), String> {
-    // Kafka takes any number, and those below 0 as no limit.
+    // Kafka accepts any number, and treats a negative one as no limit.
     rules.retention.retention_bytes = number(value, i64::MIN, i64::MAX)?.max(-1);
     Ok(())
 }
