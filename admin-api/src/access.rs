@@ -1,4 +1,4 @@
-//! Who may ask, how many at a time, and how long a request may take.
+//! Authentication, the concurrency limit and the request timeout.
 //!
 //! With a token, everything but the probes, the sign-in form and its assets needs that token or the
 //! cookie of a session. An action by cookie or by form must come from a page of the console. A
@@ -8,7 +8,7 @@
 //! loopback host, so that no web page of another name can read it (DNS rebinding). If the broker
 //! has ACLs, such a port can be restricted: it then rejects actions and hides record contents.
 //!
-//! The probes respond to everybody, but only authorized callers see their reasons, which name
+//! The probes respond to any client, but only authorized callers see their reasons, which name
 //! topics and files.
 
 use std::fmt;
@@ -33,15 +33,15 @@ use crate::{App, Problem, console};
 
 /// How long a request may take.
 const REQUEST_MAX: Duration = Duration::from_secs(30);
-/// Requests that are answered at a time, probes apart: fewer than connections, so that one that
-/// waits for its client can always make room.
+/// Maximum concurrent requests, excluding probes. It is below the connection limit, so that an idle
+/// connection can always be evicted for a new one.
 pub(crate) const ANSWERING_MAX: usize = 32;
-/// Shortest token that is taken, bytes.
+/// Minimum token length in bytes.
 pub const TOKEN_LEN_MIN: usize = 16;
-/// Longest token that is taken, bytes.
+/// Maximum token length in bytes.
 pub const TOKEN_LEN_MAX: usize = 1024;
 
-/// What a caller has to show.
+/// A bearer token for the admin port.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Token(Arc<str>);
 
@@ -52,11 +52,11 @@ impl fmt::Debug for Token {
 }
 
 impl Token {
-    /// A token, without the white space around it.
+    /// Parses a token, trimming whitespace.
     ///
     /// # Errors
-    /// If it is shorter than [`TOKEN_LEN_MIN`] or longer than [`TOKEN_LEN_MAX`], or has characters
-    /// that a header can't have.
+    /// If it is shorter than [`TOKEN_LEN_MIN`] or longer than [`TOKEN_LEN_MAX`], or is not
+    /// printable ASCII without spaces.
     pub fn new(text: &str) -> Result<Self, String> {
         let text = text.trim();
         if !(TOKEN_LEN_MIN..=TOKEN_LEN_MAX).contains(&text.len()) {
@@ -71,7 +71,7 @@ impl Token {
         Ok(Self(text.into()))
     }
 
-    /// Whether `shown` is it, in a time that depends on the length of `shown` only.
+    /// Whether `shown` equals the token. The time taken depends only on the length of `shown`.
     pub(crate) fn is(&self, shown: &str) -> bool {
         // `ct_eq` returns early on slices of different lengths, which would reveal the token's
         // length. Repeat or truncate the token to the length of `shown` first.
@@ -81,11 +81,11 @@ impl Token {
     }
 }
 
-/// Whether a caller may see more than that the process is well or not.
+/// Whether the caller may see the reasons in health responses.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Trusted(pub(crate) bool);
 
-/// Notes what a caller may see, and lets every request through.
+/// Middleware for startup: sets [`Trusted`] on each request, and rejects none.
 pub(crate) async fn know(
     State(token): State<Option<Token>>,
     mut request: Request,
@@ -119,7 +119,7 @@ enum Proof {
     Cookie,
 }
 
-/// Why a request may not pass.
+/// Why a request is rejected; `None` if it is allowed.
 fn refusal(app: &App, request: &Request, shown: Option<(Role, Proof)>) -> Option<Problem> {
     let (path, headers) = (request.uri().path(), request.headers());
     let is_public = console::is_public(path);
@@ -150,7 +150,8 @@ fn refusal(app: &App, request: &Request, shown: Option<(Role, Proof)>) -> Option
     is_forged.then(|| Problem::forbidden("this request must come from a page of the console"))
 }
 
-/// Lets a request through that may pass, reads it, and bounds its time.
+/// Middleware that authorizes a request, reads its body, and applies the concurrency limit and the
+/// timeout.
 pub(crate) async fn guard(State(app): State<App>, mut request: Request, next: Next) -> Response {
     let probe = matches!(request.uri().path(), "/livez" | "/readyz");
     let known = request.extensions().get::<ConnectInfo<Caller>>();
@@ -161,7 +162,7 @@ pub(crate) async fn guard(State(app): State<App>, mut request: Request, next: Ne
     let refused = refusal(&app, &request, shown);
     let trusted = Trusted(refused.is_none());
     if let Some(problem) = refused.filter(|_| !probe) {
-        // Nothing more of it is read.
+        // The body is not read, so stop the timer for the request's arrival.
         drop(line.as_ref().map(Line::answer));
         if problem.status() == 401 && console::is_navigation(&request) {
             return console::sign_in::required(&request);
@@ -192,16 +193,16 @@ pub(crate) async fn guard(State(app): State<App>, mut request: Request, next: Ne
         )),
     };
     let mut response = answered.unwrap_or_else(Problem::into_response);
-    // What is shown is of one moment, and may be secret.
+    // Responses are snapshots and may be confidential.
     let no_store = HeaderValue::from_static("no-store");
     response.headers_mut().insert(CACHE_CONTROL, no_store);
     response
 }
 
-/// The request with its whole body: until that is there the client is waited for.
+/// Buffers the whole body. Until then, the connection counts as waiting for its client.
 async fn whole(request: Request) -> Result<Request, Problem> {
     let (parts, body) = request.into_parts();
-    // What it says of its length is believed where that is too much.
+    // Reject an oversized Content-Length without reading the body.
     if body.size_hint().lower() > BODY_MAX as u64 {
         return Err(Problem::too_large());
     }
@@ -216,7 +217,7 @@ fn bearer(request: &Request) -> Option<&str> {
     scheme.eq_ignore_ascii_case("bearer").then(|| shown.trim())
 }
 
-/// Whether a request was meant for another host.
+/// Rejects a request whose Host header is not loopback, to prevent DNS rebinding.
 fn foreign(request: &Request) -> Option<Problem> {
     let named = request.headers().get(HOST)?;
     let host = named

@@ -1,4 +1,4 @@
-//! Who changed what: the newest in memory, all of them in the log.
+//! The audit log. Every entry goes to the broker log, and the newest are also kept in memory.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -15,7 +15,7 @@ use crate::forward::OnBehalfOf;
 use crate::listener::{Bounded, Line};
 use crate::model::AuditEntry;
 
-/// Entries that are kept.
+/// Maximum entries kept in memory.
 const KEPT_MAX: usize = 1000;
 
 /// The address of a caller, and its connection.
@@ -34,7 +34,7 @@ impl Connected<IncomingStream<'_, Bounded>> for Caller {
     }
 }
 
-/// The address that a request comes from, where it is known.
+/// The client's address, if known. For a forwarded request, that of the original client.
 pub(crate) fn caller(parts: &Parts) -> Option<String> {
     if let Some(OnBehalfOf(client)) = parts.extensions.get() {
         return client.clone();
@@ -43,7 +43,7 @@ pub(crate) fn caller(parts: &Parts) -> Option<String> {
     known.map(|ConnectInfo(caller)| caller.address.to_string())
 }
 
-/// What is to be remembered of a request.
+/// The details of an audited request.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Act {
     pub(crate) who: Option<String>,
@@ -54,13 +54,13 @@ pub(crate) struct Act {
     pub(crate) after: Option<String>,
 }
 
-/// What came of a request.
+/// Whether a request changed state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Effect {
     Changed,
-    /// A dry run, or a refusal.
+    /// A dry run, or a rejected request.
     Nothing,
-    /// Written or not: nobody can say.
+    /// The change may or may not have been written.
     Unknown,
 }
 
@@ -74,12 +74,12 @@ impl Effect {
     }
 }
 
-/// The memory.
+/// The last sequence number, and the newest entries.
 #[derive(Debug, Default)]
 pub(crate) struct AuditLog(Mutex<(u64, VecDeque<AuditEntry>)>);
 
 impl AuditLog {
-    /// Remembers and logs what came of a request.
+    /// Records and logs the outcome of a request.
     pub(crate) fn note(&self, now_ms: i64, act: Act, effect: Effect, status: u16, outcome: &str) {
         tracing::info!(
             action = act.action,
@@ -111,7 +111,7 @@ impl AuditLog {
         entries.truncate(KEPT_MAX);
     }
 
-    /// Shows the entries, the newest first; how many are not kept any more.
+    /// Visits the entries, newest first. Returns how many older ones have been dropped.
     pub(crate) fn visit(&self, look: impl FnMut(&AuditEntry)) -> u64 {
         let log = self.0.lock();
         let (seq, entries) = &*log;

@@ -1,4 +1,4 @@
-//! The body of a request that changes something, and who sends it.
+//! The extractor for the JSON body and client address of a request that changes state.
 
 use axum::body::{Bytes, to_bytes};
 use axum::extract::{FromRequest, Request};
@@ -7,14 +7,14 @@ use serde::de::DeserializeOwned;
 
 use crate::{Problem, audit};
 
-/// Longest body, bytes.
+/// Maximum body size in bytes.
 pub(crate) const BODY_MAX: usize = 64 << 10;
-/// Longest reason that is taken, bytes.
+/// Maximum length of an audit reason in bytes.
 pub(crate) const REASON_MAX: usize = 1024;
 
-/// A JSON body and the address of its sender. An empty body is that of `{}`.
+/// A JSON body and the address of its sender. An empty body is read as `{}`.
 ///
-/// Its type must be named: a browser asks before it sends such a body for another site's page.
+/// Content-Type must be JSON, which forces a CORS preflight for a cross-site request.
 #[derive(Debug)]
 pub(crate) struct Body<T> {
     pub(crate) content: T,
@@ -46,7 +46,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
     }
 }
 
-/// A reason for the audit log.
+/// Validates a reason for the audit log. A blank one counts as absent.
 pub(crate) fn reason(given: Option<String>) -> Result<Option<String>, Problem> {
     let given = given.filter(|reason| !reason.trim().is_empty());
     if given

@@ -1,4 +1,4 @@
-//! What the process shows of its topics, groups, configuration and recent activity.
+//! The trait through which the API reads topics, groups, configuration and recent activity.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -110,7 +110,7 @@ impl Ends {
         )
     }
 
-    /// Those that this broker leads.
+    /// The partitions that this broker leads.
     pub(crate) fn own(app: &App, topics: impl IntoIterator<Item = String>) -> Self {
         let led = topics.into_iter().map(|topic| {
             let mut led = app.txns.data().led(&topic);
@@ -122,7 +122,7 @@ impl Ends {
         Self(led.collect())
     }
 
-    /// Asks every leader.
+    /// Queries every leader.
     pub(crate) async fn of(app: &App, topics: BTreeSet<String>) -> Result<Self, Problem> {
         if topics.is_empty() {
             return Ok(Self::default());

@@ -1,8 +1,9 @@
-//! Why a reader of committed records does not see the end of a partition.
+//! Explains why a partition's last stable offset is below its high watermark.
 //!
-//! A transaction is *hanging* if it is open on the partition, and at its coordinator neither
-//! Ongoing with that partition nor owed. The partition is looked at, then the coordinators, then,
-//! before anything is said to hang, the partition again: what ended in between is not open there.
+//! A transaction is *hanging* if it is open on the partition, but its coordinator has neither a
+//! transaction in progress nor a pending marker for that partition. The partition is read first,
+//! then the coordinators. Before a transaction is reported as hanging, the partition is read again,
+//! because the transaction may have ended in between.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,19 +21,19 @@ use crate::remedy::{Target, remedies, sentence};
 use crate::views::{NoPartition, PartitionView, TxnViews};
 use crate::{App, Problem};
 
-/// Open transactions of a partition that are looked at; more are counted.
+/// Maximum open transactions examined per partition. The rest are only counted.
 const OPEN_MAX: usize = 1000;
-/// How often partitions are looked at again that change while they are explained.
+/// Maximum rechecks of partitions that change while they are examined.
 const LOOKS_MAX: usize = 3;
 
-/// What stays as it is in a segment of a path.
+/// The characters to percent-encode in a path segment: all but the unreserved ones.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
     .remove(b'_')
     .remove(b'~');
 
-/// A segment of a path that stands for `text`.
+/// Percent-encodes `text` as a URL path segment.
 pub(crate) fn segment(text: &str) -> String {
     utf8_percent_encode(text, SEGMENT).collect()
 }
@@ -47,13 +48,13 @@ pub(crate) struct Open {
     pub(crate) last_append_ms: i64,
 }
 
-/// What is open on a partition at one moment.
+/// A snapshot of a partition's offsets and open transactions.
 #[derive(Debug, Clone)]
 pub(crate) struct Looked {
     pub(crate) topic: String,
     pub(crate) partition: i32,
     pub(crate) view: PartitionView,
-    /// In order of first offsets.
+    /// Sorted by first offset.
     pub(crate) open: Vec<Open>,
     pub(crate) count: usize,
     /// No coordinator here knows the transactions of a mirror topic, and they do not hang.
@@ -91,7 +92,7 @@ impl Looked {
         })
     }
 
-    /// Whether a transaction is open still.
+    /// Whether this snapshot has the transaction open.
     fn has(&self, one: &Open) -> bool {
         let same = |open: &Open| (open.pid, open.first_offset) == (one.pid, one.first_offset);
         self.open.iter().any(same)
@@ -108,7 +109,7 @@ struct Owner {
     held: Option<u64>,
 }
 
-/// Travels in the form that slot files have.
+/// Serialized in the format of slot files.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(from = "TxnEntryFile", into = "TxnEntryFile")]
 struct Entry(TxnEntry);
@@ -125,7 +126,7 @@ impl From<Entry> for TxnEntryFile {
     }
 }
 
-/// What coordinators know of the producers of open transactions.
+/// The coordinators' state for the producers of open transactions.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Known {
     owners: BTreeMap<i64, Owner>,
@@ -136,7 +137,7 @@ pub(crate) struct Known {
 }
 
 impl Known {
-    /// Asks every coordinator of the cluster.
+    /// Queries every coordinator of the cluster.
     async fn of(app: &App, looks: &[Looked]) -> Result<Self, Problem> {
         let open = looks.iter().flat_map(|look| &look.open);
         let wanted: BTreeSet<i64> = open.map(|one| one.pid).collect();
@@ -168,7 +169,7 @@ impl Known {
         let note = |found: &mut BTreeMap<_, _>, id: &Arc<str>, entry: &TxnEntry| {
             let owed = entry.owed.iter().map(|owed| owed.producer_id.0);
             let before = entry.prev_pid.map(|pid| pid.0);
-            // What is present wins over what was.
+            // A match on the current producer ID wins over a previous ID or a pending marker.
             for pid in owed.chain(before).filter(|pid| wanted.contains(pid)) {
                 found
                     .entry(pid)
@@ -201,7 +202,7 @@ impl Known {
         }
     }
 
-    /// Asks the coordinators until their responses fit `looks`, which it may replace.
+    /// Queries the coordinators until their state is consistent with `looks`, which it may refresh.
     pub(crate) async fn settled(app: &App, looks: &mut [Looked]) -> Result<Self, Problem> {
         let mut known = Self::of(app, looks).await?;
         for _ in 0..LOOKS_MAX {
@@ -214,7 +215,7 @@ impl Known {
         Ok(known)
     }
 
-    /// What can be done about a transaction that is open on a partition.
+    /// The remedies for a transaction that is open on a partition.
     pub(crate) fn remedies(
         &self,
         views: &dyn TxnViews,
@@ -231,7 +232,7 @@ impl Known {
         remedies(&txn.standing, &target, held, &views.kafka_address())
     }
 
-    /// How a transaction on a partition stands with its coordinator.
+    /// Classifies an open transaction by comparing it with its coordinator's state.
     pub(crate) fn standing(&self, look: &Looked, open: &Open) -> &'static str {
         if look.is_mirror {
             return "mirrored";
@@ -258,8 +259,8 @@ impl Known {
         }
     }
 
-    /// Looks again at partitions on which something seems to hang; whether anything has ended since
-    /// they were looked at, so that the coordinators are to be asked again.
+    /// Rereads the partitions that seem to have a hanging transaction. Returns whether one of those
+    /// transactions has ended, in which case the coordinators must be queried again.
     fn look_again(&self, views: &dyn TxnViews, looks: &mut [Looked]) -> bool {
         let mut moved = false;
         for look in looks {
@@ -271,7 +272,7 @@ impl Known {
             if hanging.is_empty() {
                 continue;
             }
-            // One that is gone or closed by now is told as it was.
+            // If the partition is now deleted or closed, keep its earlier snapshot.
             let Ok(now) = Looked::at(views, &look.topic, look.partition) else {
                 continue;
             };

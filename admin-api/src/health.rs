@@ -1,10 +1,9 @@
-//! `/livez` and `/readyz`, in the form that Kubernetes gave them.
+//! `/livez` and `/readyz`, following the conventions of Kubernetes.
 //!
-//! `?verbose` lists every check, `?exclude=NAME` leaves one out. Another parameter is an error. A
-//! check of another name is only told, as by Kubernetes: the probes of a deployment are older or
-//! younger than its checks, and must not fail for it. A process of which a part does not serve is
-//! ready and says that it is degraded: taking it away would not help the part. Reasons are told to
-//! who may see the rest of the surface (`access`).
+//! `?verbose` lists every check, and `?exclude=NAME` skips one. Any other parameter is an error. As
+//! in Kubernetes, an unknown check name is only reported, because a deployment's probes may be
+//! older or newer than the broker. A partly failed broker is ready but degraded: taking it out of
+//! service would not help the failed part. Only authorized callers see reasons (`access`).
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -18,25 +17,25 @@ use crate::access::Trusted;
 use crate::query::Params;
 use crate::{Problem, Views};
 
-/// What stands for a reason that the caller may not know.
+/// Replaces a reason for an unauthorized caller.
 const WITHHELD: &str = "reason withheld from unauthorized callers";
 
-/// What is said of a name that is to be left out.
+/// The message for an unknown name in `?exclude=`.
 const NO_CHECK: &str = "unknown check, ignored";
 
-/// One thing that readiness depends on.
+/// A readiness check and its result.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Check {
     /// Its name, for `?exclude=`.
     pub name: &'static str,
-    /// Why it does not hold; `None` if it does.
+    /// Why the check failed; `None` if it passed.
     pub failed: Option<String>,
-    /// What is not as it should be though the process is ready; `None` if nothing is.
+    /// A problem that does not affect readiness, if any.
     pub degraded: Option<String>,
 }
 
 impl Check {
-    /// A check that holds if `result` is fine.
+    /// A check that passes if `result` is `Ok`.
     pub fn new(name: &'static str, result: Result<(), String>) -> Self {
         Self {
             name,
@@ -45,7 +44,7 @@ impl Check {
         }
     }
 
-    /// A check that holds; `degraded` says what is not as it should be.
+    /// A check that passes, but may report degradation.
     pub fn degraded(name: &'static str, degraded: Option<String>) -> Self {
         Self {
             name,

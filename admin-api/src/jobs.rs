@@ -1,13 +1,13 @@
-//! Where requests are carried out: not on the thread that answers `/livez`, and not by a future
-//! that is dropped when its caller goes away.
+//! Runs work outside the request's future, so that it neither blocks the thread that serves
+//! `/livez` nor is canceled when the client disconnects.
 
 use tokio::sync::oneshot;
 
 use crate::{App, Problem};
 
 impl App {
-    /// Does what may take long beside the thread that answers, one job after the other. One that
-    /// nobody waits for any more is not begun.
+    /// Runs a slow job off the admin thread, one job at a time. A job is skipped if its request was
+    /// canceled while it was queued.
     pub(crate) async fn beside<T: Send + 'static>(
         &self,
         job: impl FnOnce(&Self) -> T + Send + 'static,
@@ -25,7 +25,7 @@ impl App {
         wait.await.map_err(|_| stopping())
     }
 
-    /// Carries out what must end once it has begun, its line in the audit log too.
+    /// Runs an action to completion, including its audit entry, even if the request is canceled.
     pub(crate) async fn to_the_end<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,

@@ -1,9 +1,9 @@
-//! The admin HTTP surface: health, metrics, the JSON API and the console.
+//! The admin HTTP server: health, metrics, the JSON API and the console.
 //!
-//! What it shows and does comes through [`Views`] and [`TxnViews`], which the process implements.
-//! It is served on loopback, or asks for a token; its caller sees to which. Errors are
-//! `application/problem+json` (RFC 9457). The routes of `/api/v1` and their document come from one
-//! list (`routes`).
+//! It reaches the broker through [`Views`] and [`TxnViews`], which the gateway implements. The
+//! caller must either bind it to loopback or configure a token. Errors are
+//! `application/problem+json` (RFC 9457). The routes of `/api/v1` and their OpenAPI document come
+//! from one list (`routes`).
 
 mod access;
 mod audit;
@@ -54,14 +54,14 @@ use audit::{AuditLog, Caller};
 use listener::Bounded;
 use tokens::Rejections;
 
-/// What the surface is made of.
+/// The dependencies and settings of the admin server.
 #[derive(Clone)]
 pub struct Parts {
     /// Health and metrics.
     pub views: Arc<dyn Views>,
     /// Transactions.
     pub txns: Arc<dyn TxnViews>,
-    /// What a caller has to show; nothing without it.
+    /// The admin token; `None` disables authentication.
     pub token: Option<Token>,
     /// Whether faults may be injected.
     pub faults: bool,
@@ -76,7 +76,7 @@ impl std::fmt::Debug for Parts {
     }
 }
 
-/// What every handler may use.
+/// The state that all handlers share.
 #[derive(Clone)]
 pub(crate) struct App {
     views: Arc<dyn Views>,
@@ -88,9 +88,9 @@ pub(crate) struct App {
     wrong_sign_ins: Arc<Rejections>,
     faults: bool,
     audit: Arc<AuditLog>,
-    /// Places of requests that are answered at a time.
+    /// Permits for concurrent requests.
     answering: Arc<Semaphore>,
-    /// Places of open event streams.
+    /// Permits for open event streams.
     streams: Arc<Semaphore>,
     sessions: Arc<session::Sessions>,
 }
@@ -101,7 +101,7 @@ impl FromRef<App> for Arc<dyn Views> {
     }
 }
 
-/// The routes.
+/// Builds the router with default options.
 pub fn router(parts: Parts) -> Router {
     routes_with(parts, &Options::default())
 }
@@ -148,7 +148,7 @@ pub async fn serve(
     Options::default().serve(listener, parts, stop).await
 }
 
-/// The routes while there is no broker yet: health, and everything else may be tried again later.
+/// The router during startup: it serves the probes, and a retriable 503 for everything else.
 fn router_starting(views: Arc<dyn Views>, token: Option<Token>) -> Router {
     Router::new()
         .route("/livez", get(health::livez))
@@ -158,7 +158,7 @@ fn router_starting(views: Arc<dyn Views>, token: Option<Token>) -> Router {
         .with_state(views)
 }
 
-/// Serves health while there is no broker yet. Ends as [`serve`] does.
+/// Serves the probes while the broker starts. Stops like [`serve`].
 ///
 /// # Errors
 /// If the socket cannot be used.

@@ -1,10 +1,9 @@
-//! A listener with bounds: of open connections, so that inspection can't use up descriptors, and of
-//! the time that a request may take to arrive and a connection be silent.
+//! A listener that limits open connections, so that admin clients cannot exhaust file descriptors,
+//! and that times out slow requests and idle connections.
 //!
-//! Callers can't keep each other out, nor the probes of whoever looks after the process: with all
-//! places taken the connection that has waited longest for its client is closed for a new one. One
-//! whose request is being answered is not; those are bounded by `access`, to fewer than there are
-//! places.
+//! Clients cannot lock out each other or the health probes: at the limit, a new connection evicts
+//! the one that has waited longest for its client. A connection with a request in flight is never
+//! evicted; `access` keeps the number of those below the connection limit.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,19 +23,19 @@ use tokio::sync::{Notify, oneshot};
 use crate::tls::{CurrentTls, Stream};
 use crate::views::BoxFuture;
 
-/// Open connections.
+/// Maximum open connections.
 pub(crate) const CONNECTIONS_MAX: usize = 64;
-/// How long a connection may send and take nothing. More than a request may take.
+/// The idle timeout. It is longer than the request timeout.
 const IDLE_MAX: Duration = Duration::from_mins(1);
-/// How long a request may take to arrive, its body too.
+/// The timeout for receiving a request, including its body.
 pub(crate) const ARRIVAL_MAX: Duration = Duration::from_secs(10);
 
-/// The places of open connections.
+/// The table of open connections.
 #[derive(Debug, Default)]
 struct Places {
     lines: Mutex<BTreeMap<u64, Arc<Line>>>,
     freed: Notify,
-    /// Counts what happens: the order in which connections began to wait for their clients.
+    /// A logical clock that orders connections by when they began to wait for their clients.
     clock: AtomicU64,
 }
 
@@ -45,7 +44,7 @@ impl Places {
         self.clock.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Waits for a place, for which one that waits for its client is closed if need be.
+    /// Waits until a connection can be added, evicting one that waits for its client if necessary.
     async fn make_room(&self) {
         while !self.has_room() {
             self.freed.notified().await;
@@ -68,23 +67,23 @@ impl Places {
     }
 }
 
-/// What is known of a connection.
+/// The state of a connection, shared by the listener and the request middleware.
 #[derive(Debug)]
 pub(crate) struct Line {
     places: Arc<Places>,
-    /// A request of it is being answered.
+    /// Whether a request is in flight.
     answered: AtomicBool,
-    /// Requests that have arrived.
+    /// The number of requests received.
     arrived: AtomicU64,
-    /// Since when it waits for its client, by the clock of the places.
+    /// When it began to wait for its client, by `Places::clock`.
     since: AtomicU64,
-    /// Dropped to close it.
+    /// Dropping this closes the connection.
     close: Mutex<Option<oneshot::Sender<()>>>,
 }
 
 impl Line {
-    /// A request has arrived whole, or nothing more of it is read; until what is returned is
-    /// dropped it is being answered.
+    /// Marks a request as received, whether it was read in full or abandoned. The request is in
+    /// flight until the returned guard is dropped.
     pub(crate) fn answer(self: &Arc<Self>) -> Answering {
         self.arrived.fetch_add(1, Ordering::Relaxed);
         self.answered.store(true, Ordering::Relaxed);
@@ -96,7 +95,7 @@ impl Line {
     }
 }
 
-/// A request that is being answered.
+/// A guard that protects a connection from eviction while a request is in flight.
 #[derive(Debug)]
 pub(crate) struct Answering(Arc<Line>);
 
@@ -108,7 +107,7 @@ impl Drop for Answering {
     }
 }
 
-/// A clock: completes after a duration.
+/// Returns a future that completes after a duration.
 pub type Sleep = Arc<dyn Fn(Duration) -> BoxFuture<'static, ()> + Send + Sync>;
 
 pub(crate) struct Bounded {
@@ -163,16 +162,16 @@ impl Listener for Bounded {
     }
 }
 
-/// A connection and its place.
+/// An accepted connection, with its timeouts and its entry in the table.
 pub(crate) struct Connection {
     stream: Stream,
     number: u64,
     line: Arc<Line>,
-    /// Ends when its place is needed.
+    /// Completes when the connection is evicted.
     closed: oneshot::Receiver<()>,
-    /// Ends when it was silent for too long.
+    /// Completes at the idle timeout.
     idle: BoxFuture<'static, ()>,
-    /// While a request arrives: how many had before, and an end when it takes too long.
+    /// While a request is arriving: the number of earlier requests, and its timeout.
     arriving: Option<(u64, BoxFuture<'static, ()>)>,
     sleep: Sleep,
 }
@@ -182,7 +181,7 @@ impl Connection {
         &self.line
     }
 
-    /// Bytes of a request have come.
+    /// Starts the arrival timeout at the first bytes of a request.
     fn comes(&mut self) {
         let arrived = self.line.arrived.load(Ordering::Relaxed);
         let known = self.arriving.as_ref().is_some_and(|(of, _)| *of == arrived);
@@ -203,7 +202,7 @@ impl Connection {
         }
     }
 
-    /// Begins to count anew after something has moved; until then, looks whether it is too late.
+    /// Applies the timeouts and eviction to an I/O poll. Progress restarts the idle timeout.
     fn watch<T>(&mut self, cx: &mut Context<'_>, moved: Poll<T>) -> Poll<io::Result<T>> {
         let late = || Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         let arrived = self.line.arrived.load(Ordering::Relaxed);
@@ -217,7 +216,7 @@ impl Connection {
             self.idle = (self.sleep)(IDLE_MAX);
             return Poll::Ready(Ok(moved));
         }
-        // Its answer is on the way: that is bounded by itself.
+        // A request in flight has its own timeout, so eviction does not interrupt it.
         if !self.line.is_answered() && Pin::new(&mut self.closed).poll(cx).is_ready() {
             return late();
         }

@@ -21,7 +21,7 @@ use crate::stuck::{self, Search};
 use crate::views::Responder;
 use crate::{App, Problem};
 
-/// How long a read waits for another broker before it goes on without that broker's part.
+/// How long a read waits for another broker before it continues without that broker's part.
 const READ_PATIENCE: Duration = Duration::from_secs(3);
 /// The same for a request that the client needs the other broker's response to.
 const ACTION_PATIENCE: Duration = Duration::from_secs(20);
@@ -37,7 +37,7 @@ pub(crate) enum Query {
     Owners(BTreeSet<i64>),
     /// These partitions, with any open transaction of this producer.
     Partitions(Vec<(String, i32)>, i64),
-    /// What this producer has staged in these groups.
+    /// The offsets that this producer has staged in these groups.
     Staged(Vec<String>, i64),
     Stuck(Search),
     /// The producers that have staged offsets for the partitions of a search.

@@ -1,4 +1,4 @@
-//! The one form of an error: problem details (RFC 9457).
+//! Error responses, all in the problem details format (RFC 9457).
 
 use axum::Json;
 use axum::http::StatusCode;
@@ -42,7 +42,7 @@ pub struct Problem {
     also: Also,
 }
 
-/// Every kind of problem: its title, and what it means.
+/// The title and explanation of every problem type.
 const KINDS: [(&str, &str); 15] = [
     (
         "Bad request",
@@ -108,19 +108,19 @@ const KINDS: [(&str, &str); 15] = [
     ),
 ];
 
-/// The last segment of the path of a kind.
+/// The last path segment of a problem type's URL.
 fn slug(title: &str) -> String {
     title.to_ascii_lowercase().replace(' ', "-")
 }
 
-/// What a kind of problem means.
+/// Serves the explanation of a problem type.
 pub(crate) async fn kind(Segments(kind): Segments<String>) -> Result<String, Problem> {
     let found = KINDS.iter().find(|(title, _)| slug(title) == kind);
     let (title, text) = found.ok_or_else(|| Problem::no_such("unknown problem type"))?;
     Ok(format!("{title}\n\n{text}\n"))
 }
 
-/// What an answer says in a header besides.
+/// An extra header of the error response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Also {
     Nothing,
@@ -152,29 +152,29 @@ impl Problem {
         }
     }
 
-    /// Such a path is not served.
+    /// 404: the path is unknown.
     pub fn not_found() -> Self {
         let detail = "unknown path; try /, /api/v1/..., /openapi.json, /livez, /readyz or /metrics";
         Self::no_such(detail)
     }
 
-    /// There is no such thing.
+    /// 404: the resource does not exist.
     pub fn no_such(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::NOT_FOUND, "Not found", detail)
     }
 
-    /// The path does not have that method.
+    /// 405: the path does not support the method.
     pub fn method_not_allowed() -> Self {
         let detail = "this path does not support the HTTP method; see /openapi.json";
         Self::new(StatusCode::METHOD_NOT_ALLOWED, "Method not allowed", detail)
     }
 
-    /// The request can't be understood.
+    /// 400: the request is malformed.
     pub fn bad_request(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, "Bad request", detail)
     }
 
-    /// A parameter has a value that is not allowed.
+    /// 400: a parameter has an invalid value.
     pub fn invalid(name: &str, reason: impl Into<String>) -> Self {
         let reason = reason.into();
         let detail = format!("{name}: {reason}");
@@ -186,7 +186,7 @@ impl Problem {
         problem
     }
 
-    /// The request has not shown that it may.
+    /// 401: the token is missing or invalid.
     pub fn unauthorized() -> Self {
         let detail = "missing or invalid token; send the token from --admin-token-file as \
                       Authorization: Bearer TOKEN";
@@ -195,41 +195,41 @@ impl Problem {
         problem
     }
 
-    /// The request comes from where it may not.
+    /// 403: the caller or origin may not make this request.
     pub fn forbidden(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::FORBIDDEN, "Forbidden", detail)
     }
 
-    /// The body is longer than is read.
+    /// 413: the body exceeds the size limit.
     pub fn too_large() -> Self {
         let detail = "the request body exceeds 64 KiB";
         Self::new(StatusCode::PAYLOAD_TOO_LARGE, "Body too large", detail)
     }
 
-    /// The body is not JSON.
+    /// 415: the body is not declared as JSON.
     pub fn unsupported_media() -> Self {
         let detail = "a POST request requires Content-Type: application/json, even without a body";
         let status = StatusCode::UNSUPPORTED_MEDIA_TYPE;
         Self::new(status, "Unsupported media type", detail)
     }
 
-    /// The request does not fit what is.
+    /// 409: the request conflicts with the current state.
     pub fn conflict(detail: impl Into<String>) -> Self {
         Self::new(StatusCode::CONFLICT, "Conflict", detail)
     }
 
-    /// What the caller looked at has changed.
+    /// 412: the resource has changed since the caller read it.
     pub fn changed(detail: impl Into<String>) -> Self {
         let status = StatusCode::PRECONDITION_FAILED;
         Self::new(status, "Precondition failed", detail)
     }
 
-    /// The process cannot do its work now.
+    /// 503: the broker cannot serve the request now.
     pub fn unavailable(title: &'static str, detail: String) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, title, detail)
     }
 
-    /// The same, and it is worth trying again.
+    /// 503, marked as retriable.
     pub fn later(detail: impl Into<String>) -> Self {
         let mut problem = Self::unavailable("Not available now", detail.into());
         problem.retriable = Some(true);
@@ -237,13 +237,13 @@ impl Problem {
         problem
     }
 
-    /// A defect.
+    /// 500: an internal error.
     pub fn internal(detail: String) -> Self {
         let status = StatusCode::INTERNAL_SERVER_ERROR;
         Self::new(status, "Internal error", detail)
     }
 
-    /// What the coordinator of a transactional id refuses. `detail` says it for this request.
+    /// Converts a transaction coordinator's error. `detail` explains it for this request.
     pub fn transaction(error: TxnError, code: KafkaCode, detail: impl Into<String>) -> Self {
         let detail = detail.into();
         let mut problem = match error {
@@ -266,7 +266,7 @@ impl Problem {
         problem
     }
 
-    /// Why the offsets of a group can't be shown.
+    /// Converts a group coordinator's error.
     pub fn group(error: GroupError) -> Self {
         match error {
             GroupError::CoordinatorLoading
@@ -281,7 +281,7 @@ impl Problem {
         self.status
     }
 
-    /// What is wrong this time.
+    /// The explanation of this particular error.
     pub fn detail(&self) -> &str {
         &self.detail
     }

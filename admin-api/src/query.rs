@@ -1,4 +1,4 @@
-//! Parameters of a query, and pages of a list.
+//! Query parameters and pagination.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -16,15 +16,15 @@ use serde::de::DeserializeOwned;
 
 use crate::Problem;
 
-/// Entries of a page, unless the query says otherwise.
+/// The default page size.
 const PAGE_SIZE: usize = 100;
-/// Most entries of a page.
+/// The maximum page size.
 pub(crate) const PAGE_SIZE_MAX: usize = 1000;
-/// Most parameters of a query.
+/// The maximum number of query parameters.
 const PARAMS_MAX: usize = 200;
 
-/// The parameters of a query. A name that is not known is an error: a filter that is mistyped must
-/// not pass for one that lets everything through.
+/// The parameters of a query. An unknown name is an error, so that a mistyped filter does not
+/// silently match everything.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Params(Vec<(String, String)>);
 
@@ -93,7 +93,7 @@ impl Params {
         number.map_err(|_| Problem::invalid(name, "must be an integer"))
     }
 
-    /// Whether something is asked for: `true` or `false`, and without a value true.
+    /// A boolean parameter: false if absent, true if it has no value.
     pub(crate) fn flag(&self, name: &str) -> Result<bool, Problem> {
         match self.one(name)? {
             None | Some("false") => Ok(false),
@@ -102,7 +102,7 @@ impl Params {
         }
     }
 
-    /// What page of a list in this `order` is asked for.
+    /// Parses `page_size` and `page_token` for a list sorted by `order`.
     pub(crate) fn page(&self, order: &str) -> Result<PageAsk, Problem> {
         let size = self.number("page_size")?.unwrap_or(PAGE_SIZE);
         if !(1..=PAGE_SIZE_MAX).contains(&size) {
@@ -113,7 +113,7 @@ impl Params {
         Ok(PageAsk { size, after })
     }
 
-    /// The entry of a list in this `order` behind which the page begins.
+    /// Decodes `page_token`: the key after which the page begins, in a list sorted by `order`.
     pub(crate) fn after(&self, order: &str) -> Result<Option<Key>, Problem> {
         match self.one("page_token")? {
             None | Some("") => Ok(None),
@@ -135,7 +135,7 @@ fn natural<T: FromStr + PartialOrd + Default>(name: &str, text: &str) -> Result<
     number.ok_or_else(|| Problem::invalid(name, "must be a non-negative integer"))
 }
 
-/// Where an entry stands in a list.
+/// The sort key of a list entry: a rank, then a name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Key(pub(crate) i64, pub(crate) String);
 
@@ -169,14 +169,14 @@ impl Key {
     }
 }
 
-/// What page is asked for.
+/// The size and start of the requested page.
 #[derive(Debug, Clone)]
 pub(crate) struct PageAsk {
     size: usize,
     after: Option<Key>,
 }
 
-/// Takes the entries of one page out of many, in any order, and keeps no more than it needs.
+/// Collects one page from entries offered in any order. It keeps at most one extra entry.
 #[derive(Debug)]
 pub(crate) struct Page<T> {
     ask: PageAsk,
@@ -197,12 +197,12 @@ impl<T> Page<T> {
         }
     }
 
-    /// Offers an entry, which is made only if it may be on the page.
+    /// Offers an entry. `make` is called only if the entry may belong on the page.
     pub(crate) fn offer(&mut self, Key(rank, name): Key, make: impl FnOnce() -> T) {
         self.offer_named(rank, &name, make);
     }
 
-    /// The same, without a copy of the name unless the entry is kept.
+    /// Like [`Self::offer`], but copies the name only if the entry is kept.
     pub(crate) fn offer_named(&mut self, rank: i64, name: &str, make: impl FnOnce() -> T) {
         self.matched += 1;
         let is_after = |key: &Key| (rank, name) > (key.0, &key.1);
@@ -214,7 +214,7 @@ impl<T> Page<T> {
             return;
         }
         self.kept.insert(Key(rank, name.to_owned()), make());
-        // One more than is shown says that there is a next page.
+        // One extra entry shows that there is a next page.
         if self.kept.len() > self.ask.size + 1 {
             self.kept.pop_last();
         }
@@ -234,7 +234,7 @@ impl<T> Page<T> {
         (kept.into_values().collect(), token)
     }
 
-    /// The same with the places of the entries.
+    /// Like [`Self::take`], with the sort keys of the entries.
     pub(crate) fn take_keyed(mut self, order: &str) -> (BTreeMap<Key, T>, Option<String>) {
         let more = self.kept.len() > self.ask.size;
         if more {
@@ -248,7 +248,7 @@ impl<T> Page<T> {
     }
 }
 
-/// The query again, with another token.
+/// The query string of `uri`, with `token` as its `page_token`.
 pub(crate) fn next_query(uri: &Uri, token: &str) -> String {
     let query = uri.query().unwrap_or_default().split('&');
     let others = query.filter(|pair| !pair.is_empty() && !pair.starts_with("page_token="));
@@ -258,7 +258,7 @@ pub(crate) fn next_query(uri: &Uri, token: &str) -> String {
     next
 }
 
-/// A page as an answer, with a link to the next one.
+/// Builds the response for a page, with a `Link` header to the next one.
 pub(crate) fn listed<T: Serialize>(uri: &Uri, next: Option<&String>, page: T) -> Response {
     let link = next.and_then(|token| {
         let link = format!("<{}?{}>; rel=\"next\"", uri.path(), next_query(uri, token));
@@ -271,7 +271,7 @@ pub(crate) fn listed<T: Serialize>(uri: &Uri, next: Option<&String>, page: T) ->
     answer
 }
 
-/// The parameters of a path; one that can't be read is a problem like any.
+/// Extracts path parameters, and rejects a malformed one with a [`Problem`].
 #[derive(Debug)]
 pub(crate) struct Segments<T>(pub(crate) T);
 

@@ -1,14 +1,14 @@
-//! What can be done about a transaction that holds a partition back, and what is said about it.
+//! Descriptions of, and remedies for, a transaction that holds back a last stable offset.
 
 use serde_json::json;
 
 use crate::explain::segment;
 use crate::model::{Age, OpenTxn, Remedy};
 
-/// The body of a request that has to say why.
+/// The body template of a request that requires a reason.
 const WHY: &str = r#"{"reason":"WHY"}"#;
 
-/// One word of a command line; `None` for text that can't be typed safely.
+/// Quotes a shell argument; `None` for text that cannot be typed safely.
 pub(crate) fn word(text: &str) -> Option<String> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "._-/:@%+,".contains(c);
     if !text.is_empty() && !text.starts_with('-') && text.chars().all(plain) {
@@ -20,12 +20,12 @@ pub(crate) fn word(text: &str) -> Option<String> {
     Some(format!("'{}'", text.replace('\'', r"'\''")))
 }
 
-/// A number of things, and what they do.
+/// A count followed by the singular or plural phrase.
 pub(crate) fn counted(count: i64, one: &str, many: &str) -> String {
     format!("{count} {}", if count == 1 { one } else { many })
 }
 
-/// What a transaction of this standing is called.
+/// The noun phrase for a transaction with this status.
 pub(crate) fn kind(standing: &str) -> &'static str {
     match standing {
         "ongoing" => "an open transaction",
@@ -44,7 +44,7 @@ pub(crate) fn who(id: Option<&str>, pid: i64) -> String {
     )
 }
 
-/// Who holds a partition back, since when, and what happens next.
+/// Describes the transaction that holds a partition back, its age, and what happens next.
 pub(crate) fn sentence(holder: &OpenTxn, held_back: i64) -> String {
     let who = who(holder.transactional_id.as_deref(), holder.producer_id);
     let since = holder
@@ -85,8 +85,8 @@ pub(crate) struct Target<'a> {
     pub(crate) at: Option<(&'a str, i32, i64)>,
 }
 
-/// What can be done about a transaction. `held` is the fault that holds its markers, and `address`
-/// is where Kafka clients connect.
+/// The remedies for a transaction. `held` is the fault that holds its markers, and `address` is
+/// where Kafka clients connect.
 pub(crate) fn remedies(
     standing: &str,
     txn: &Target<'_>,

@@ -65,7 +65,7 @@ impl Search {
     }
 }
 
-/// What one broker found.
+/// One broker's findings.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Part {
     findings: Vec<Finding>,
@@ -73,7 +73,7 @@ pub(crate) struct Part {
     missing_slots: Vec<SlotGapView>,
     /// Partitions with a hanging transaction, including those that are not listed.
     pub(crate) hanging: usize,
-    /// The wanted partitions that the broker serves. Release 48de67d does not send it.
+    /// The wanted partitions that the broker serves. Older brokers do not send it.
     #[serde(default)]
     searched: Option<usize>,
 }
@@ -261,7 +261,7 @@ pub(crate) fn stagers(app: &App, search: &Search) -> Result<BTreeSet<i64>, Probl
     Ok(wanted.map(|(pid, ..)| pid).collect())
 }
 
-/// Puts a question about groups to every broker. Groups that are still loading must not hide the
+/// Sends a query about groups to every broker. Groups that are still loading must not hide the
 /// findings, so a broker that cannot respond is only added to `missing`.
 async fn ask_groups<T: DeserializeOwned + Send + 'static>(
     app: &App,

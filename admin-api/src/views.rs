@@ -1,7 +1,8 @@
-//! What the process shows and does, as traits that it implements.
+//! The traits through which the admin API reads and changes the broker. The gateway implements
+//! them.
 //!
-//! Methods that return a future may take their time; the others must not wait. Those that look at
-//! many things are called by [`TxnViews::work`], beside the thread that answers.
+//! Methods that return a future may be slow; the others must not block. Methods that scan a lot of
+//! state are called through [`TxnViews::work`], off the admin thread.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -24,59 +25,59 @@ pub use crate::model::{ConfigEntry, LedPartition, Record, Topic};
 /// A boxed future that may move between threads.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// What the process shows of itself. Called on the thread of the admin surface: no method may wait.
+/// The broker's health and metrics. Called on the admin thread, so no method may block.
 pub trait Views: Send + Sync + 'static {
-    /// Whether the process makes progress; the text says why not.
+    /// Checks that the process is making progress.
     ///
     /// # Errors
-    /// If it does not.
+    /// The reason why it is not.
     fn live(&self) -> Result<(), String>;
-    /// What readiness depends on, each with its state; ready is when all hold.
+    /// The readiness checks. The broker is ready if all pass.
     fn checks(&self) -> Vec<Check>;
-    /// The OpenMetrics text.
+    /// Renders the metrics as OpenMetrics text.
     ///
     /// # Errors
-    /// If it cannot be made.
+    /// If rendering fails.
     fn metrics(&self) -> Result<String, String>;
 }
 
-/// Says whether an id is like a pattern.
+/// Tests whether a transactional ID matches a pattern.
 pub type IdPattern = Box<dyn Fn(&str) -> bool + Send>;
 
-/// A code of Kafka's, for people.
+/// A Kafka error code with its name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KafkaCode {
     /// The number.
     pub code: i16,
     /// Its name in Kafka's table.
     pub name: String,
-    /// Whether a client may try again.
+    /// Whether a client may retry.
     pub retriable: bool,
 }
 
-/// Why a partition can't be shown.
+/// Why a partition cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NoPartition {
-    /// There is no such topic, or its name is not one.
+    /// The topic does not exist, or its name is invalid.
     UnknownTopic,
     /// The topic has no partition of that number.
     UnknownPartition,
-    /// The topic's files are damaged.
+    /// The topic's files are corrupt.
     Damaged,
-    /// Its storage does not serve it now.
+    /// Its storage is unavailable, for this reason.
     Unavailable(String),
 }
 
-/// A partition at one moment. All of it is durable.
+/// A snapshot of a partition's durable state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartitionView {
     /// The topic's id.
     pub topic_id: String,
-    /// Epoch of its leader.
+    /// The leader epoch.
     pub leader_epoch: u32,
-    /// First offset.
+    /// The log start offset.
     pub log_start: i64,
-    /// Behind the last durable record.
+    /// The offset after the last durable record.
     pub high_watermark: i64,
     /// First offset of the earliest open transaction, or the high watermark.
     pub last_stable: i64,
@@ -84,33 +85,33 @@ pub struct PartitionView {
     pub expiration_ms: i64,
 }
 
-/// Looks at the durable producers of a partition.
+/// A callback that reads a partition's durable producer state.
 pub type Look<'a> = &'a mut dyn FnMut(&ProducerStates);
 
-/// Bounds of a partition.
+/// A partition's high watermark and last stable offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bounds {
-    /// Behind the last durable record.
+    /// The offset after the last durable record.
     pub high_watermark: i64,
     /// First offset of the earliest open transaction, or the high watermark.
     pub last_stable: i64,
 }
 
-/// What is kept of the past of an id.
+/// The retained history of a transactional ID.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct HistoryView {
     /// Transitions, oldest first.
     pub lines: Vec<HistoryLine>,
-    /// Lines and files of its slot that can't be read.
+    /// The number of unreadable lines and files in its slot.
     pub unreadable: usize,
-    /// Transitions of any id that were not kept since the process began.
+    /// The number of transitions, of any ID, that were dropped since startup.
     pub lost: u64,
 }
 
-/// What a pass over transactional ids came to.
+/// The result of a reaper or reconcile pass.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Pass {
-    /// Ids that it took care of.
+    /// The IDs whose transactions it completed.
     pub done: Vec<String>,
     /// Ids that are not finished yet, and why.
     pub failed: Vec<(String, String)>,
@@ -118,16 +119,16 @@ pub struct Pass {
     pub remaining: usize,
 }
 
-/// Markers that are held on purpose.
+/// An injected fault that holds back transaction markers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HoldView {
-    /// Its number.
+    /// The fault ID.
     pub number: u64,
     /// The transactional id; `None` for all.
     pub transactional_id: Option<String>,
-    /// Since when, ms since the Unix epoch.
+    /// When the hold began, in ms since the Unix epoch.
     pub since_ms: i64,
-    /// Orders that were held.
+    /// The number of marker writes that it has held.
     pub orders: u64,
 }
 
@@ -139,7 +140,7 @@ impl HoldView {
     }
 }
 
-/// Something that takes its time.
+/// A slow job for [`TxnViews::work`].
 pub type Job = Box<dyn FnOnce() + Send>;
 
 /// Responds to a query from the admin API of another broker.
@@ -162,48 +163,49 @@ pub trait ClusterViews: Send + Sync {
     fn respond_with(&self, responder: Weak<Responder>);
 }
 
-/// Transactions, as the process knows them.
+/// The broker's transaction state and actions, and its clock and task runner.
 pub trait TxnViews: Send + Sync + 'static {
     /// The time, ms since the Unix epoch.
     fn now_ms(&self) -> i64;
     /// Completes after `duration`.
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()>;
-    /// Does a job beside the thread that answers, behind those that were taken before; `false` if
-    /// too many wait, or the process stops.
+    /// Queues a job to run off the admin thread, in order. Returns `false` if the queue is full or
+    /// the broker is shutting down.
     fn work(&self, job: Job) -> bool;
-    /// Runs a task to its end, whoever it is that asked for it and goes away.
+    /// Runs a task to completion, even if the client disconnects.
     fn spawn(&self, task: BoxFuture<'static, ()>);
-    /// This broker's number.
+    /// This broker's ID.
     fn broker(&self) -> i32;
-    /// HOST:PORT at which Kafka clients are told to reach this broker.
+    /// The `HOST:PORT` that this broker advertises to Kafka clients.
     fn kafka_address(&self) -> String;
-    /// What a client is told for `error`.
+    /// The error code that a Kafka client receives for `error`.
     fn kafka_code(&self, error: TxnError) -> KafkaCode;
 
-    /// A regular expression that whole ids match, as ListTransactions has it.
+    /// Compiles a regular expression that must match a whole ID, as in ListTransactions.
     ///
     /// # Errors
-    /// If it is none.
+    /// If the pattern is invalid.
     fn id_pattern(&self, pattern: &str) -> Result<IdPattern, String>;
     /// The slot of a transactional id.
     fn slot_of(&self, id: &str) -> u32;
-    /// Shows every id that this broker coordinates, and says of which slots it can't.
+    /// Visits every ID that this broker coordinates. Returns the slots that it could not read.
     fn visit(&self, look: &mut dyn FnMut(&Arc<str>, &TxnEntry)) -> Vec<SlotGap>;
     /// Like [`Self::visit`], but it may skip ids that have no transaction in progress.
     fn visit_active(&self, look: &mut dyn FnMut(&Arc<str>, &TxnEntry)) -> Vec<SlotGap> {
         self.visit(look)
     }
-    /// What is known of an id.
+    /// The coordinator's entry for an ID, if it has one.
     ///
     /// # Errors
-    /// Where its slot can't be answered for.
+    /// If the ID's slot is unavailable on this broker.
     fn transaction(&self, id: &str) -> Result<Option<TxnEntry>, TxnError>;
-    /// Why what is decided of an id could not be carried out, when that was tried last.
+    /// Why the last attempt to complete the ID's decided transaction failed.
     fn why_stuck(&self, id: &str) -> Option<Arc<str>>;
-    /// What became of an id.
+    /// The state transitions of an ID.
     fn history<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<HistoryView, String>>;
 
-    /// A partition; `look` sees its producers at the same moment, under a lock: it must be short.
+    /// Takes a snapshot of a partition. `look` reads its producers at the same moment, under the
+    /// partition lock, so it must be quick.
     ///
     /// # Errors
     /// See [`NoPartition`].
@@ -213,16 +215,16 @@ pub trait TxnViews: Send + Sync + 'static {
         partition: i32,
         look: Look<'_>,
     ) -> Result<PartitionView, NoPartition>;
-    /// The bounds of a partition; `None` where it can't be shown.
+    /// A partition's high watermark and last stable offset; `None` if it cannot be read.
     fn bounds(&self, topic: &str, partition: i32) -> Option<Bounds>;
-    /// Partitions of which a reader of committed records does not see the end, in order: at most
-    /// `max`, and how many there are.
+    /// Up to `max` partitions whose last stable offset is below the high watermark, in order, and
+    /// their total number.
     fn held_back(&self, max: usize) -> (Vec<(String, i32)>, usize);
 
     /// The offsets of a group; `None` if there is no such group.
     ///
     /// # Errors
-    /// Where they can't be read.
+    /// If they cannot be read.
     fn group(&self, group: &str) -> Result<Option<Arc<OffsetTable>>, GroupError>;
 
     /// The fences that brokers have published.
@@ -232,22 +234,21 @@ pub trait TxnViews: Send + Sync + 'static {
     /// The producer ids that brokers have reserved.
     fn id_blocks(&self) -> BoxFuture<'_, Result<Vec<Found<IdBlockFile>>, String>>;
 
-    /// Aborts the open transaction of the number `txn_seq` of the session (producer id, epoch), as
-    /// the reaper would.
+    /// Aborts transaction `txn_seq` of `session` (producer ID and epoch), as a timeout would.
     fn abort<'a>(
         &'a self,
         id: &'a str,
         session: (i64, i16),
         txn_seq: u64,
     ) -> BoxFuture<'a, Result<(), TxnError>>;
-    /// Aborts what is past its timeout.
+    /// Aborts the transactions that have timed out.
     fn reap(&self) -> BoxFuture<'_, Pass>;
-    /// Carries out what is decided.
+    /// Completes the transactions that are decided.
     fn reconcile(&self) -> BoxFuture<'_, Pass>;
 
     /// Holds the markers of an id, or of all; `None` if there are too many holds.
     fn hold(&self, transactional_id: Option<&str>) -> Option<HoldView>;
-    /// Releases a hold, and has carried out what it held; whether there was one.
+    /// Releases a hold and triggers the writes that it held. Returns whether the hold existed.
     fn release(&self, number: u64) -> bool;
     /// Every hold.
     fn holds(&self) -> Vec<HoldView>;

@@ -1,5 +1,5 @@
-//! What can be done about transactions. Every request of these is audited, dry runs and refusals
-//! too.
+//! Actions on transactions: abort, and the reaper and reconcile passes. They are audited, including
+//! dry runs and rejected aborts.
 
 use std::collections::BTreeSet;
 
@@ -101,7 +101,7 @@ pub(crate) async fn abort(
     app.to_the_end(audited).await?.map(Json)
 }
 
-/// An abort that is asked for.
+/// A parsed abort request.
 struct Abort {
     id: String,
     dry_run: bool,
@@ -116,7 +116,8 @@ impl Abort {
             Ok(done) => (Effect::Changed, 200, done.outcome.clone()),
             Err(problem) => {
                 let status = problem.status();
-                // The coordinator was asked, and can't say.
+                // The abort may have reached the coordinator, so a server error leaves it
+                // uncertain.
                 let unknown = status >= 500 && act.before.is_some();
                 let effect = if unknown {
                     Effect::Unknown
@@ -169,7 +170,7 @@ impl Abort {
         })
     }
 
-    /// The session that is to be aborted.
+    /// The producer ID and epoch to abort: those in the request, or else the current ones.
     fn session(&self, entry: &TxnEntry) -> (i64, i16) {
         (
             self.asked.producer_id.unwrap_or(entry.pid.0),
@@ -177,7 +178,7 @@ impl Abort {
         )
     }
 
-    /// Whether the id is as the caller says it has seen it.
+    /// Whether the request's `txnSeq` and `If-Match` preconditions hold.
     fn is_meant(&self, entry: &TxnEntry, etag: &str) -> bool {
         let seq = self.asked.txn_seq;
         let mut tags = self.headers.get_all(IF_MATCH).iter().peekable();
@@ -193,7 +194,7 @@ impl Abort {
         Transaction::of(&*app.txns, source, &self.id, entry)
     }
 
-    /// Aborts the transaction of `entry` and no other, not even the next one of its session.
+    /// Aborts only the transaction of `entry`, never the producer's next one.
     async fn carried_out(
         &self,
         app: &App,
@@ -210,11 +211,11 @@ impl Abort {
         let another = after.as_ref().is_some_and(|after| after.txn_seq != txn_seq);
         match aborted {
             Ok(()) => Ok(("aborted", after)),
-            // Decided for good, and not carried out yet: that is no failure.
+            // The abort is durable and only its markers are pending, so this is a success.
             Err(TxnError::CoordinatorNotAvailable) if is_decided(entry, after.as_ref()) => {
                 Ok(("deciding", after))
             }
-            // Written or not: nobody can say before the slot is read again.
+            // Whether the abort was written is unknown until the slot is reloaded.
             Err(TxnError::CoordinatorNotAvailable) if !is_known => Err(Problem::later(
                 "the outcome of the abort is unknown; check the state of the transaction",
             )),
@@ -226,14 +227,14 @@ impl Abort {
     }
 }
 
-/// Whether the transaction that was looked at is decided now.
+/// Whether the transaction of `before` is now in `PrepareAbort`.
 fn is_decided(before: &TxnEntry, after: Option<&TxnEntry>) -> bool {
     after.is_some_and(|after| {
         after.txn_seq == before.txn_seq && after.state.prepared() == Some(false)
     })
 }
 
-/// What an abort would be refused for.
+/// For a dry run: returns the error with which the abort would be rejected.
 fn would(app: &App, entry: &TxnEntry, session: (i64, i16)) -> Result<(), Problem> {
     let error = if session.0 != entry.pid.0 {
         TxnError::InvalidProducerIdMapping
@@ -279,7 +280,7 @@ async fn plan(app: &App, entry: &TxnEntry) -> AbortPlan {
     }
 }
 
-/// A pass that is asked for.
+/// The pass to run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 enum Which {
     Reaper,
@@ -393,7 +394,7 @@ fn ran(app: &App, act: Act, pass: Pass) -> PassOutcome {
     );
     let effect = match (pass.done.is_empty(), pass.failed.is_empty()) {
         (false, _) => Effect::Changed,
-        // What fails may have been decided.
+        // A transaction that failed to complete may still have been decided.
         (true, false) => Effect::Unknown,
         (true, true) => Effect::Nothing,
     };

@@ -19,13 +19,13 @@ use crate::query::{Params, Segments};
 use crate::views::TxnViews;
 use crate::{App, Problem};
 
-/// Partitions of a transaction that are looked at.
+/// Maximum partitions examined per transaction.
 const PARTITIONS_SHOWN_MAX: usize = 1000;
 const STAGED_SHOWN_MAX: usize = 100;
 
 type States = (Vec<PartitionState>, Vec<MissingPartition>);
 
-/// Finds an id, or says why it can't be shown.
+/// Finds a transactional ID, or returns the error response.
 pub(super) fn find(app: &App, id: &str) -> Result<TxnEntry, Problem> {
     match app.txns.transaction(id) {
         Ok(Some(entry)) => Ok(entry),
@@ -65,7 +65,8 @@ pub(crate) async fn one(
     let entry = find(&app, &id)?;
     let source = Source::owner(&*app.txns);
     let transaction = Transaction::of(&*app.txns, &source, &id, &entry);
-    // What others owe is of the transaction, whatever the slot has by now.
+    // Include partitions whose markers other brokers have yet to write, even if the slot has moved
+    // on.
     let shown = shown(&entry);
     let (partition_states, partitions_missing) = partitions_of(&app, &shown).await?;
     let etag = HeaderValue::from_str(&transaction.etag).ok();
@@ -84,7 +85,7 @@ pub(crate) async fn one(
     Ok(answer)
 }
 
-/// What a transaction has staged, according to the coordinators of its groups.
+/// A transaction's staged offsets, according to the coordinators of its groups.
 async fn groups_of(app: &App, txn: &Shown) -> Vec<StagedGroup> {
     let groups: Vec<String> = txn.groups.iter().map(ToString::to_string).collect();
     let mut all = staged(&*app.txns, groups.clone(), txn.pid.0);
@@ -103,7 +104,7 @@ async fn groups_of(app: &App, txn: &Shown) -> Vec<StagedGroup> {
     all
 }
 
-/// What a producer has staged in groups, as far as this broker coordinates them.
+/// A producer's staged offsets in those of `groups` that this broker coordinates.
 pub(crate) fn staged(views: &dyn TxnViews, groups: Vec<String>, pid: i64) -> Vec<StagedGroup> {
     let one = |group: String| {
         let mut pending = Vec::new();
@@ -143,7 +144,7 @@ pub(super) async fn partitions_of(app: &App, txn: &Shown) -> Result<States, Prob
     Ok((found, missing))
 }
 
-/// Those of `partitions` that other brokers lead.
+/// The state of those of `partitions` that other brokers lead.
 pub(super) async fn elsewhere(
     app: &App,
     partitions: Vec<(String, i32)>,
@@ -159,7 +160,8 @@ pub(super) async fn elsewhere(
     parts.into_iter().flatten().map(keyed).collect()
 }
 
-/// Partitions with any open transaction of a producer, as far as this broker leads them.
+/// The state of each partition, with the producer's open transaction on it. Partitions that this
+/// broker cannot read are returned as missing.
 pub(crate) fn states(views: &dyn TxnViews, partitions: Vec<(String, i32)>, pid: i64) -> States {
     let (mut shown, mut missing) = (Vec::new(), Vec::new());
     for (topic, partition) in partitions {

@@ -1,4 +1,4 @@
-//! Faults that are injected on purpose. Nothing of this is there without `--enable-faults`.
+//! Fault injection routes. They require `--enable-faults`.
 
 use axum::Json;
 use axum::extract::State;

@@ -1,4 +1,4 @@
-//! The resources, one a file.
+//! The routes of the JSON API, with one module per resource.
 
 pub(crate) mod actions;
 pub(crate) mod audit;
@@ -28,7 +28,7 @@ use utoipa_axum::routes;
 use crate::query::Params;
 use crate::{App, Problem};
 
-/// Every documented route, and the document.
+/// Builds the router and its OpenAPI document.
 fn documented() -> (Router<App>, OpenApi) {
     let mut info = Info::new("Fencepost", env!("CARGO_PKG_VERSION"));
     info.description = Some(
@@ -111,10 +111,10 @@ pub(crate) fn router() -> Router<App> {
         .route("/openapi.json", axum::routing::get(openapi))
 }
 
-/// The OpenAPI document of the routes: JSON, of many lines.
+/// The OpenAPI document, as pretty-printed JSON.
 ///
 /// # Errors
-/// If it can't be written.
+/// If serialization fails.
 pub fn document() -> Result<String, String> {
     let mut text = documented().1.to_pretty_json();
     if let Ok(text) = &mut text {
@@ -128,5 +128,5 @@ async fn openapi(State(_): State<App>, uri: Uri) -> Result<Response, Problem> {
     Ok(Json(documented().1).into_response())
 }
 
-/// What an answer of the API is.
+/// The result of an API handler.
 pub(crate) type Answer<T> = Result<Json<T>, Problem>;

@@ -1,4 +1,4 @@
-//! The offsets of a group, staged ones too.
+//! The committed and staged offsets of a group.
 
 use axum::extract::State;
 use axum::http::Uri;
@@ -10,7 +10,7 @@ use crate::model::{GroupOffset, GroupOffsets, PendingOffset, PendingTxn, Source}
 use crate::query::{Key, Page, Params, Segments, listed};
 use crate::{App, Problem};
 
-/// Transactions of a group whose staged offsets are looked at.
+/// Maximum transactions per group whose staged offsets are examined.
 const PENDING_SHOWN_MAX: usize = 1000;
 
 /// Get a consumer group's committed offsets, lag and staged offsets.
@@ -64,7 +64,7 @@ fn page(app: &App, group: String, uri: &Uri) -> Result<GroupOffsets, Problem> {
     let topics = table.committed().iter();
     for (topic, partitions) in topics.filter(|(topic, _)| is_wanted(topic)) {
         for (partition, committed) in partitions {
-            // No legal name of a topic has a space.
+            // A topic name cannot contain a space, so the key is unambiguous.
             let key = Key(0, format!("{topic} {partition:010}"));
             page.offer(key, || {
                 let bounds = app.txns.bounds(topic, *partition);

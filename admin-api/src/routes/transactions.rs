@@ -18,7 +18,7 @@ use crate::query::{Key, Page, PageAsk, Params, Segments, listed};
 use crate::views::{IdPattern, TxnViews};
 use crate::{App, Problem};
 
-/// Transitions that are shown, unless the query says otherwise.
+/// The default number of transitions in a page of history.
 const HISTORY_LIMIT: usize = 200;
 
 const FILTERS: [&str; 14] = [
@@ -76,7 +76,7 @@ impl Order {
     }
 }
 
-/// What ids a list has.
+/// The filters of a list of transactional IDs.
 pub(super) struct Filter {
     id: Option<String>,
     states: Vec<TxnState>,
@@ -187,7 +187,7 @@ impl Filter {
     }
 }
 
-/// The page of a list that a filter asks for.
+/// Builds the requested page from this broker's matching IDs.
 fn select(views: &dyn TxnViews, filter: &Filter) -> TransactionList {
     let source = Source::owner(views);
     let (broker, now_ms) = (source.broker, source.as_of_ms);
@@ -332,7 +332,7 @@ pub(crate) async fn history(
     let mut read = app.txns.history(&id).await.map_err(Problem::later)?;
     once(&mut read.lines);
     if read.lines.is_empty() {
-        // Nothing is kept of it: is there such an id at all?
+        // Without history, respond with 404 unless the ID exists.
         find(&app, &id)?;
     }
     let end = before.and_then(|key| usize::try_from(key.0).ok());
