@@ -1,9 +1,9 @@
-//! Carries the bytes that the reader admitted: they stay counted until the answer is written, and
-//! longer if a handler holds on to bytes of the request. An answer that is parked keeps none: what
-//! waits for other requests must not be what they wait for.
+//! Holds a request's share of the memory budget until its response is written. A handler that keeps
+//! bytes of the request holds the share for longer. A parked response holds none: it may be waiting
+//! for other requests, which must not in turn wait for its memory.
 //!
-//! The waiting is done by the reader, before the body is read; that is what makes it
-//! back-pressure.
+//! This layer never waits. The connection's reader applies back-pressure by waiting for the budget
+//! before it reads the body.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -15,7 +15,7 @@ use crate::layers::request::{Ordered, RawRequest};
 use crate::protocol::admitted::Admitted;
 use crate::protocol::api::Staged;
 
-/// See the module.
+/// Attaches a request's share of the memory budget to its response.
 #[derive(Debug, Clone, Copy)]
 pub struct AdmitLayer;
 
@@ -53,7 +53,7 @@ where
     }
 }
 
-/// The first stage, holding the bytes.
+/// Holds the request's memory share during the first stage.
 #[derive(Debug)]
 pub struct AdmitFuture<F> {
     inner: F,

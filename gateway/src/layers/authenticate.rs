@@ -1,5 +1,5 @@
-//! Runs the SASL exchange, and hides the layers below from a client that has not completed it. A
-//! request that it rejects is never decoded.
+//! Runs the SASL exchange, and blocks all other requests except ApiVersions until it succeeds. A
+//! blocked request is never decoded.
 
 use std::future::{Ready, ready};
 use std::sync::Arc;
@@ -19,10 +19,10 @@ use crate::protocol::sasl::Step;
 use crate::protocol::scram;
 use crate::security::{Admission, Security, Session};
 
-/// The same for an unknown user and a wrong password.
+/// One message for an unknown user and a wrong password, so that it does not reveal user names.
 const INVALID: &str = "Authentication failed: Invalid username or password";
 
-/// See the module.
+/// Requires SASL authentication on the listeners that enable it.
 #[derive(Debug, Clone)]
 pub(crate) struct AuthenticateLayer(pub(crate) Option<Arc<Security>>);
 

@@ -1,4 +1,4 @@
-//! The innermost step: hands the decoded request to the service. One of the two boxed seams.
+//! The innermost service of the stack: passes the decoded request to the [`ApiService`].
 
 use std::future::Future;
 use std::pin::Pin;
@@ -10,7 +10,7 @@ use tower::Service;
 use crate::layers::request::{DecodedRequest, Ordered};
 use crate::protocol::api::{ApiResponse, ApiService, CloseReason, Staged};
 
-/// See the module.
+/// Adapts an [`ApiService`] to tower's `Service`.
 #[derive(Debug, Clone)]
 pub struct Dispatch<S> {
     service: S,
@@ -41,7 +41,7 @@ impl<S: ApiService> Service<DecodedRequest> for Dispatch<S> {
     }
 }
 
-/// The first stage of the service.
+/// Runs the handler's first stage, and adds the version and correlation id to its result.
 pub struct DispatchFuture {
     inner: BoxFuture<'static, Staged<ApiResponse>>,
     version: i16,

@@ -1,7 +1,7 @@
-//! Turns bytes into a request: header, frame guard, decoder, in that order.
+//! Decodes a frame: parses the header, validates the body against its schema, and only then runs
+//! the decoder (`INV-W1`).
 //!
-//! The guard refuses whatever the decoder could not survive; what it refuses closes the
-//! connection, as Kafka does. The version is already one that is served.
+//! A malformed frame closes the connection, as in Kafka. An outer layer has checked the version.
 
 use std::future::{Future, Ready, ready};
 use std::task::{Context, Poll};
@@ -13,7 +13,7 @@ use crate::layers::request::{DecodedRequest, Ordered, RawRequest};
 use crate::protocol::api::{CloseReason, RequestContext};
 use crate::protocol::wire::{codec, header};
 
-/// See the module.
+/// Validates and decodes request frames.
 #[derive(Debug, Clone, Copy)]
 pub struct GuardDecodeLayer;
 
@@ -83,7 +83,7 @@ mod tests {
         handle.allow(1);
         assert!(stack.poll_ready().is_ready());
         let mut request = raw(3, 1);
-        // Metadata v1 of client "me" for no topics at all.
+        // Metadata v1 from client "me", with an empty topic list.
         request.frame = Bytes::from_static(b"\0\x03\0\x01\0\0\0\x07\0\x02me\0\0\0\0");
         let outcome = stack.call(request);
         let (decoded, reply) = handle.next_request().await.unwrap();

@@ -20,7 +20,7 @@ pub mod version_gate;
 
 #[cfg(test)]
 pub(crate) mod testing {
-    //! What the tests of the layers share.
+    //! Helpers for the tests of the layers.
 
     use std::sync::{Arc, OnceLock};
     use std::time::Duration;
@@ -51,7 +51,7 @@ pub(crate) mod testing {
         }
     }
 
-    /// An outcome without an answer.
+    /// A first-stage result without a response.
     pub(crate) fn silent() -> Ordered {
         Ordered::new(Staged::Silent, 0, 7)
     }

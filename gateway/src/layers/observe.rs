@@ -1,8 +1,8 @@
-//! Counts and times every request, and gives it a span.
+//! Counts and times every request, and gives it a tracing span.
 //!
-//! The watch runs from the last byte of the frame to the answer, which may be long after the
-//! first stage: the outcome carries it to the writer. One layer, not three: they would read the
-//! same clock.
+//! Latency is measured from the frame's last byte until the response is ready. That may be long
+//! after the first stage, so the timer is passed on to the connection's writer. One layer does all
+//! three jobs, because separate layers would read the same clock.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -18,7 +18,7 @@ use crate::layers::request::{Ordered, RawRequest};
 use crate::metrics::{ApiMetrics, Metrics};
 use crate::protocol::api::Staged;
 
-/// A running watch. Dropped unfinished, it only stops counting the request as in flight.
+/// A request's latency timer. If dropped unfinished, it only decrements the in-flight gauge.
 #[derive(Debug)]
 pub struct Timing {
     api: Arc<ApiMetrics>,
@@ -26,7 +26,7 @@ pub struct Timing {
 }
 
 impl Timing {
-    /// Starts for a request whose frame was complete at `received`.
+    /// Counts a request whose last byte arrived at `received`, and starts its timer.
     fn start(api: &Arc<ApiMetrics>, received: Duration) -> Self {
         api.requests.inc();
         api.inflight.inc();
@@ -49,7 +49,7 @@ impl Drop for Timing {
     }
 }
 
-/// See the module.
+/// Records metrics and a tracing span for each request.
 #[derive(Debug, Clone)]
 pub struct ObserveLayer {
     metrics: Arc<Metrics>,
@@ -57,7 +57,7 @@ pub struct ObserveLayer {
 }
 
 impl ObserveLayer {
-    /// Observes into `metrics`, by `clock`.
+    /// Records into `metrics`, and reads the time from `clock`.
     pub fn new(metrics: Arc<Metrics>, clock: Arc<dyn Clock>) -> Self {
         Self { metrics, clock }
     }
@@ -113,7 +113,7 @@ where
     }
 }
 
-/// The first stage, watched.
+/// Runs the first stage in the request's span, and attaches the timer to its result.
 #[derive(Debug)]
 pub struct ObserveFuture<F> {
     inner: F,

@@ -1,4 +1,4 @@
-//! What passes between the layers.
+//! The request and response types that pass between the layers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,53 +9,54 @@ use super::observe::Timing;
 use crate::protocol::admitted::Admitted;
 use crate::protocol::api::{ApiRequest, ApiResponse, ConnectionContext, RequestContext, Staged};
 
-/// A whole frame with its header read and its body untouched.
+/// A complete frame, of which only the fixed header fields have been parsed.
 #[derive(Debug)]
 pub struct RawRequest {
     /// The connection.
     pub connection: Arc<ConnectionContext>,
-    /// Api key, any value.
+    /// API key, not yet validated.
     pub key: i16,
-    /// Request version, any value.
+    /// Request version, not yet validated.
     pub version: i16,
-    /// Echoed in the answer, any value.
+    /// Echoed in the response.
     pub correlation_id: i32,
-    /// The frame behind its length: header and body.
+    /// The header and body, without the length prefix.
     pub frame: Bytes,
-    /// When the frame was complete, on the monotonic clock.
+    /// When the frame's last byte arrived, on the monotonic clock.
     pub received: Duration,
-    /// The bytes of the frame in the budget for requests in memory.
+    /// The frame's share of the request memory budget.
     pub admitted: Admitted,
 }
 
 /// A request between decoding and dispatch.
 #[derive(Debug)]
 pub struct DecodedRequest {
-    /// What the handler knows besides the body.
+    /// The header fields and connection state, for the handler.
     pub context: RequestContext,
-    /// Echoed in the answer.
+    /// Echoed in the response.
     pub correlation_id: i32,
     /// The body.
     pub request: ApiRequest,
 }
 
-/// The outcome of the first stage, with what the writer needs for the second.
+/// The result of a request's first stage (see `crate::protocol::api`), with the data that the
+/// connection's writer needs to send the response.
 #[derive(Debug)]
 pub struct Ordered {
-    /// The answer, or the promise of one.
+    /// The response, a future for it, or the decision to send none.
     pub answer: Staged<ApiResponse>,
-    /// Version in which the answer is encoded: not always that of the request (KIP-511).
+    /// Version in which the response is encoded; not always the request's version (KIP-511).
     pub version: i16,
     /// Correlation id of the request.
     pub correlation_id: i32,
-    /// Gives the bytes of the request back once the answer is written.
+    /// The request's share of the memory budget, released once the response is written.
     pub admitted: Admitted,
-    /// Stops the watch once the answer is there.
+    /// The latency timer, stopped when the response is ready.
     pub timing: Option<Timing>,
 }
 
 impl Ordered {
-    /// An outcome that holds nothing yet.
+    /// Creates a result with no memory share and no timer; outer layers add those.
     pub fn new(answer: Staged<ApiResponse>, version: i16, correlation_id: i32) -> Self {
         Self {
             answer,

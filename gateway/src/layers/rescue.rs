@@ -1,9 +1,8 @@
-//! Nothing below can end more than its own connection.
+//! Confines the errors and panics of inner layers to their own connection.
 //!
-//! An error of an inner layer becomes a closed connection, as Kafka does for what it cannot
-//! answer; a panic too, in either stage. Domain errors never come here: handlers answer them in
-//! the response of their version. The error type of the stack ends here: the connection handles
-//! outcomes only.
+//! An inner error closes the connection, as Kafka does when it cannot respond. So does a panic in
+//! either stage. Errors with a Kafka error code never get here, because handlers put them in the
+//! response. Above this layer the stack is infallible.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -18,7 +17,7 @@ use tower::{BoxError, Layer, Service};
 use crate::layers::request::{Ordered, RawRequest};
 use crate::protocol::api::{ApiResponse, CloseReason, Staged};
 
-/// See the module.
+/// Turns errors and panics into a closed connection.
 #[derive(Debug, Clone, Copy)]
 pub struct RescueLayer;
 
@@ -36,7 +35,7 @@ impl<S> Layer<S> for RescueLayer {
 #[derive(Debug, Clone)]
 pub struct Rescue<S> {
     inner: S,
-    /// Why the inner service will not take the next call.
+    /// The error from the inner service's `poll_ready`, which fails the next call.
     failed: Option<CloseReason>,
 }
 
@@ -69,7 +68,7 @@ where
     }
 }
 
-/// The first stage, unable to fail.
+/// Runs the first stage, and turns an error or panic into [`Staged::Close`].
 #[derive(Debug)]
 pub struct RescueFuture<F> {
     inner: Result<F, CloseReason>,
@@ -111,10 +110,10 @@ fn reason(error: BoxError) -> CloseReason {
     }
 }
 
-/// Awaits the second stage; a panic in it closes the connection. May be dropped and called again.
+/// Awaits the response, catching panics. Cancel safe.
 ///
 /// # Errors
-/// [`CloseReason::Internal`] after a panic.
+/// [`CloseReason::Internal`] after a panic, which closes the connection.
 pub async fn second_stage(
     answer: &mut BoxFuture<'static, ApiResponse>,
 ) -> Result<ApiResponse, CloseReason> {

@@ -1,8 +1,8 @@
-//! Refuses keys and versions that are not offered, before a byte of the body is looked at.
+//! Rejects unsupported API keys and versions before the request body is parsed.
 //!
-//! Kafka closes the connection, with one exception: ApiVersions of an unknown version (also a
-//! negative one) is answered with 35 in a v0 body that names only ApiVersions itself, so that
-//! newer clients can step down (KIP-511).
+//! As in Kafka, the connection is closed, with one exception. An ApiVersions request of an unknown
+//! or negative version gets `UNSUPPORTED_VERSION (35)` in a v0 response that lists only
+//! ApiVersions, so that a newer client can retry with a lower version (KIP-511).
 
 use std::future::{Future, Ready, ready};
 use std::ops::RangeInclusive;
@@ -19,15 +19,15 @@ use crate::protocol::api::{ApiResponse, CloseReason, Staged, api_table};
 
 const API_VERSIONS: i16 = ApiKey::ApiVersions as i16;
 
-/// See the module.
+/// Rejects unsupported API keys and versions.
 #[derive(Debug, Clone)]
 pub struct VersionGateLayer {
-    /// Served versions by key.
+    /// Supported versions, indexed by API key.
     served: Arc<[Option<RangeInclusive<i16>>]>,
 }
 
 impl VersionGateLayer {
-    /// Gates by the handler list.
+    /// Accepts the keys and versions in the API table.
     pub fn new() -> Self {
         let table = api_table();
         let last = table.iter().map(|api| api.key).max().unwrap_or(0);
@@ -132,7 +132,7 @@ mod tests {
             mock::spawn_layer::<RawRequest, Ordered, _>(VersionGateLayer::new());
         handle.allow(1);
         assert!(stack.poll_ready().is_ready());
-        // Produce 0-2 are advertised (KAFKA-18659) and refused all the same.
+        // Produce v0-2 are advertised for old librdkafka versions, but still rejected.
         for (key, version) in [(0, 2), (0, 14), (1, 3), (3, 14), (22, 6), (3, -1)] {
             let error = stack.call(raw(key, version)).await.unwrap_err();
             assert_eq!(

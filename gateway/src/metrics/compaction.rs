@@ -1,4 +1,4 @@
-//! What compaction did.
+//! Compaction metrics.
 
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -8,16 +8,16 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Registry, Unit};
 use store_adapter::store::Rewritten;
 
-/// What a pass did.
+/// The result of compacting one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Compacted {
-    /// How far it came, and what it left.
+    /// The offset that compaction reached, and the sizes before and after.
     pub rewritten: Rewritten,
-    /// Whether it had the file that was being written closed.
+    /// Whether compaction had the active journal file sealed.
     pub sealed: bool,
 }
 
-/// Passes over partitions, and what they made of them.
+/// Counters and gauges for the compaction of all partitions.
 #[derive(Debug, Default)]
 pub struct Compactions {
     passes: Counter,
@@ -28,7 +28,7 @@ pub struct Compactions {
 }
 
 impl Compactions {
-    /// Counts a pass, unless it came to nothing.
+    /// Counts one partition's compaction, unless it examined no bytes.
     pub fn count(&self, done: &Compacted) {
         self.passes
             .inc_by(u64::from(done.rewritten.bytes_before > 0));
@@ -36,7 +36,7 @@ impl Compactions {
         self.after.inc_by(done.rewritten.bytes_after);
     }
 
-    /// Notes a look at all partitions: how long it took, and how many it could not compact.
+    /// Records a pass over all partitions: its duration, and how many could not be compacted.
     pub fn looked(&self, took: Duration, uncleanable: i64) {
         self.last_look.set(took.as_secs_f64());
         self.uncleanable.set(uncleanable);

@@ -12,7 +12,7 @@ use store_adapter::volume::SyncCounters;
 
 use super::{HistoryCounters, Label, counter};
 
-/// Copies of [`SyncCounters`], brought up to date when they are shown.
+/// Copies of [`SyncCounters`], updated on each scrape.
 #[derive(Debug)]
 pub(super) struct VolumeMetrics {
     source: Arc<SyncCounters>,
@@ -35,7 +35,7 @@ impl VolumeMetrics {
     }
 }
 
-/// Copies of [`HistoryCounters`], brought up to date when they are shown.
+/// Copies of [`HistoryCounters`], updated on each scrape.
 #[derive(Debug)]
 pub(super) struct HistoryMetrics {
     source: Arc<HistoryCounters>,
@@ -59,7 +59,7 @@ impl HistoryMetrics {
     }
 }
 
-/// Copies of [`JournalCounters`], brought up to date when they are shown.
+/// Copies of [`JournalCounters`], updated on each scrape.
 #[derive(Debug)]
 pub(super) struct JournalMetrics {
     source: Arc<JournalCounters>,
@@ -70,13 +70,12 @@ pub(super) struct JournalMetrics {
     failed_reads: Counter,
 }
 
-/// Brings a copy up to date.
 fn copy(from: &AtomicU64, to: &Counter) {
     to.inner()
         .store(from.load(Ordering::Relaxed), Ordering::Relaxed);
 }
 
-/// Copies of [`OffsetCounters`], brought up to date when they are shown.
+/// Copies of [`OffsetCounters`], updated on each scrape.
 #[derive(Debug)]
 pub(super) struct OffsetMetrics {
     source: Arc<OffsetCounters>,

@@ -1,8 +1,8 @@
-//! The error codes inside a response, for counting.
+//! Extracts the error codes from a response, for the error metric.
 
 use crate::protocol::api::ApiResponse;
 
-/// Visits the codes of lists inside a list.
+/// Visits the error codes in a nested list, such as the partitions of each topic.
 macro_rules! nested {
     ($visit:ident, $($list:ident).+, $inner:ident) => {
         $($list).+
@@ -83,7 +83,7 @@ pub(super) fn for_each(response: &ApiResponse, count: &mut impl FnMut(i16)) {
     }
 }
 
-/// The APIs of groups; their list is in [`for_each`].
+/// Visits the group APIs, as listed in [`for_each`].
 fn groups(response: &ApiResponse, visit: &mut impl FnMut(i16)) {
     match response {
         ApiResponse::JoinGroup(r) => visit(r.error_code),
@@ -115,7 +115,7 @@ fn groups(response: &ApiResponse, visit: &mut impl FnMut(i16)) {
     }
 }
 
-/// The APIs of transactional ids; their list is in [`for_each`].
+/// Visits the transaction APIs, as listed in [`for_each`].
 fn transactions(response: &ApiResponse, visit: &mut impl FnMut(i16)) {
     match response {
         ApiResponse::AddPartitionsToTxn(r) => {
@@ -145,7 +145,7 @@ fn transactions(response: &ApiResponse, visit: &mut impl FnMut(i16)) {
     }
 }
 
-/// The APIs that describe and change the cluster; their list is in [`for_each`].
+/// Visits the metadata and admin APIs, as listed in [`for_each`].
 fn admin(response: &ApiResponse, visit: &mut impl FnMut(i16)) {
     match response {
         ApiResponse::Metadata(r) => {

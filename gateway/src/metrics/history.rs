@@ -1,12 +1,12 @@
-//! What the writer of transaction history counts.
+//! Counters of the transaction history writer.
 
 use std::sync::atomic::AtomicU64;
 
-/// What became of transitions that were not kept.
+/// State transitions that were not recorded, by cause.
 #[derive(Debug, Default)]
 pub struct HistoryCounters {
     /// The queue was full.
     pub dropped: AtomicU64,
-    /// The volume did not take them.
+    /// The write to the volume failed.
     pub failed: AtomicU64,
 }

@@ -1,28 +1,29 @@
-//! Bounds the log lines that clients can cause.
+//! Rate-limits the log lines that clients can cause.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Lines of one window.
+/// Default number of lines per window.
 const LINES: u64 = 20;
 const WINDOW: Duration = Duration::from_secs(10);
 
-/// How many lines were written lately. All connections share it.
+/// A fixed-window rate limiter for log lines, shared by all connections.
 #[derive(Debug, Default)]
 pub struct LogLimit {
-    /// The window that is counted, from the origin of the monotonic clock.
+    /// Index of the current window, counted from the origin of the monotonic clock.
     window: AtomicU64,
     lines: AtomicU64,
 }
 
 impl LogLimit {
-    /// Whether one more line may be written at `now`; the last one says that more are left out.
+    /// Whether an aborted connection may be logged at `now`. The first suppressed line of a window
+    /// logs a notice instead.
     pub fn allows(&self, now: Duration) -> bool {
         let what = "many connections were closed because of invalid requests";
         self.within(now, LINES, (what, "connections_aborted"))
     }
 
-    /// The same with a limit of its own, for lines that `counter` counts.
+    /// Like `allows`, for `max` lines per window. The notice names `what` and the metric `counter`.
     pub(crate) fn within(&self, now: Duration, max: u64, (what, counter): (&str, &str)) -> bool {
         let window = now.as_secs() / WINDOW.as_secs();
         if self.window.swap(window, Ordering::Relaxed) != window {

@@ -1,8 +1,8 @@
-//! What the process counts, for `/metrics`. Every metric is defined and registered here; other
-//! modules only update it.
+//! The Prometheus metrics served at `/metrics`. They are defined and registered here; other modules
+//! only update them.
 //!
-//! Handles are typed and resolved once at start: no lookup by name on the path of a request. No
-//! label ever comes from a client: client ids and transactional ids would be unbounded.
+//! Handles are typed and resolved at startup, so the request path does no lookup by metric name.
+//! Labels never come from clients, because client IDs and transactional IDs are unbounded.
 
 mod compaction;
 mod copies;
@@ -41,34 +41,34 @@ pub(crate) use txns::TxnMetrics;
 type Label = (&'static str, &'static str);
 type ErrorLabels = [(&'static str, String); 2];
 
-/// Every handle; cheap to share.
+/// The registry, and the handles for updating its metrics.
 #[derive(Debug)]
 pub struct Metrics {
     registry: Registry,
-    /// By key; see [`Metrics::api`].
+    /// Indexed by API key; see [`Metrics::api`].
     apis: Vec<Option<Arc<ApiMetrics>>>,
-    /// Requests of keys that are not offered.
+    /// Shared by all unsupported API keys.
     unknown_api: Arc<ApiMetrics>,
     errors: Family<ErrorLabels, Counter>,
     /// Open connections.
     pub connections: Gauge,
     /// Connections accepted.
     pub connections_opened: Counter,
-    /// Connections refused by a limit.
+    /// Connections rejected by a connection limit.
     pub connections_rejected: Counter,
-    /// Connections closed without an answer to a request.
+    /// Connections closed because of an invalid or failed request.
     pub connections_aborted: Counter,
     /// Bytes of complete frames received.
     pub bytes_in: Counter,
     /// Bytes written to sockets.
     pub bytes_out: Counter,
-    /// Those of them that the system took from files.
+    /// The part of `bytes_out` that the kernel sent directly from files.
     pub bytes_from_files: Counter,
-    /// Bytes of requests in memory, in the units of the budget.
+    /// Bytes reserved in the request memory budget, which counts in whole KiB.
     pub inflight_bytes: Gauge,
-    /// Bytes of large answers in memory.
+    /// Bytes reserved in the response memory budget.
     pub answer_bytes: Gauge,
-    /// What of the broker serves.
+    /// Storage health.
     pub condition: ConditionGauges,
     journal: Option<JournalMetrics>,
     offsets: OffsetMetrics,
@@ -76,16 +76,16 @@ pub struct Metrics {
     volume: VolumeMetrics,
 }
 
-/// What of the broker serves, brought up to date when it is shown.
+/// Storage health gauges, updated on each scrape.
 #[derive(Debug)]
 pub struct ConditionGauges {
-    /// Partitions.
+    /// Partitions hosted by this broker.
     pub partitions: Gauge,
-    /// Partitions that their storage does not serve.
+    /// Partitions whose storage is unavailable or corrupt.
     pub partitions_offline: Gauge,
     /// Shards that are not open.
     pub shards_offline: Gauge,
-    /// Files that were found damaged.
+    /// Files found to be corrupt.
     pub damaged_files: Gauge,
     /// 1 while the disk is full.
     pub disk_full: Gauge,
@@ -107,18 +107,18 @@ impl ConditionGauges {
     }
 }
 
-/// Handles of one api.
+/// The metrics of one API.
 #[derive(Debug)]
 pub struct ApiMetrics {
-    /// Requests, answered or not.
+    /// Requests received, whether or not they got a response.
     pub requests: Counter,
-    /// Requests between the end of their frame and their answer.
+    /// Requests that are fully received and await a response.
     pub inflight: Gauge,
-    /// Seconds between the end of the frame and the answer.
+    /// Seconds from a request's last byte to its response.
     pub seconds: Histogram,
 }
 
-/// Batches of Produce by their class.
+/// Counts produced batches by the result of their epoch, sequence and transaction checks.
 #[derive(Debug)]
 pub struct ProduceClassified {
     family: Family<[Label; 1], Counter>,
@@ -158,14 +158,14 @@ impl ProduceClassified {
     }
 }
 
-/// What the store refused, by cause.
+/// Counts failed store operations by cause.
 #[derive(Debug, Default)]
 pub struct StoreRefusals {
     family: Family<[Label; 1], Counter>,
 }
 
 impl StoreRefusals {
-    /// Counts one refusal.
+    /// Counts one failure.
     pub fn count(&self, error: &StoreError) {
         let cause = match error {
             StoreError::Fenced | StoreError::Uncertain { fenced: true } => "fenced",
@@ -184,31 +184,31 @@ impl StoreRefusals {
     }
 }
 
-/// What the services count, taken over by [`Metrics::new`].
+/// Counters that the services own, for [`Metrics::new`] to register.
 #[derive(Debug, Clone)]
 pub struct Sources {
-    /// The flush policy in force.
+    /// The flush policy in effect.
     pub durability: &'static str,
     /// Scheme of the store.
     pub store: &'static str,
-    /// Of the partitions.
+    /// Produced batches, by check result.
     pub produce_classified: Arc<ProduceClassified>,
-    /// Of the partitions.
+    /// Failed store operations of the partitions.
     pub store_refusals: Arc<StoreRefusals>,
-    /// Of compaction.
+    /// Compaction counters.
     pub compactions: Arc<Compactions>,
-    /// Of the journal; `None` for a store without one.
+    /// Journal counters; `None` for a store without a journal.
     pub journal: Option<Arc<JournalCounters>>,
-    /// Of the offsets of groups.
+    /// Writes of group files.
     pub offsets: Arc<OffsetCounters>,
-    /// Of the history of transactions.
+    /// Transitions lost from the transaction history.
     pub history: Arc<HistoryCounters>,
-    /// Of the volume.
+    /// The volume's fsyncs.
     pub syncs: Arc<SyncCounters>,
 }
 
 impl Sources {
-    /// Counters of no service: for tests of the shell alone.
+    /// Counters that no service updates, for tests without a broker.
     pub fn none() -> Self {
         Self {
             durability: "fsync",
@@ -305,7 +305,7 @@ impl Metrics {
         self
     }
 
-    /// The handles of `key`; all keys that are not offered share one.
+    /// The metrics of API `key`. All unsupported keys share one set.
     pub fn api(&self, key: i16) -> &Arc<ApiMetrics> {
         let row = usize::try_from(key).ok().and_then(|key| self.apis.get(key));
         row.and_then(Option::as_ref).unwrap_or(&self.unknown_api)

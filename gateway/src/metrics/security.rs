@@ -1,4 +1,4 @@
-//! Sign-ins and denials.
+//! Counters of authentications and ACL denials.
 
 use coordinator::machine::acl::Resource;
 use prometheus_client::metrics::counter::Counter;

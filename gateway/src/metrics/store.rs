@@ -1,4 +1,4 @@
-//! The requests of a store to its server.
+//! Metrics of the requests that a PostgreSQL or S3 store sends to its server.
 
 use std::collections::BTreeMap;
 use std::fmt;

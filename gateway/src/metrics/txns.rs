@@ -1,5 +1,5 @@
-//! What the transaction coordinator counts as it works. The admin API derives the gauges of
-//! transactions, partitions and groups when it is scraped.
+//! The transaction coordinator's counters and histograms. The admin API derives the gauges for
+//! transactions, partitions and groups on each scrape.
 
 use std::time::Duration;
 

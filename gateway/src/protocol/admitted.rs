@@ -1,4 +1,4 @@
-//! What a request holds of the budget for requests in memory.
+//! A request's share of the request memory budget.
 
 use std::sync::Arc;
 
@@ -6,17 +6,17 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use crate::protocol::request_budget::{self, Admission, Parts, Share, Shares};
 
-/// What the buffer of one request holds of the budget. It is counted until the last clone is gone:
-/// whatever keeps bytes of the request alive beyond its answer keeps a clone with them.
+/// The budget reserved for one request's buffer, released when the last clone is dropped. Code that
+/// keeps bytes of the request after its response must keep a clone with them.
 #[derive(Debug, Clone, Default)]
 pub struct Admitted(Option<Arc<Held>>);
 
 #[derive(Debug)]
 struct Held {
     shares: Shares,
-    /// Whether that is the place of its connection, beside the budget.
+    /// Whether this is the connection's own allowance, which is outside the shared budget.
     is_place: bool,
-    /// `None` in tests of what lies behind the reader.
+    /// `None` if built from a bare permit: for a parked request, or in tests.
     admission: Option<Arc<Admission>>,
 }
 
@@ -29,19 +29,19 @@ impl Admitted {
         })))
     }
 
-    /// Whether it holds something.
+    /// Whether it holds a reservation.
     pub fn is_some(&self) -> bool {
         self.0.is_some()
     }
 
-    /// The parts of the budget that it holds something of.
+    /// The budget pools in which it holds a share.
     pub(crate) fn parts(&self) -> Parts {
         let held = self.0.as_ref();
         held.map_or(Parts::default(), |held| request_budget::parts(&held.shares))
     }
 
-    /// What a request holds instead that waits long and keeps little: the place of its connection,
-    /// if that is free.
+    /// The connection's own allowance, if it is free or already held by this request. A request
+    /// that waits long and keeps little memory holds that instead of the shared budget.
     pub(crate) fn parked(&self) -> Option<Self> {
         let held = self.0.as_ref()?;
         if held.is_place {
@@ -52,7 +52,7 @@ impl Admitted {
         permit.ok().map(Self::from)
     }
 
-    /// Completes when somebody waits for room of which this holds some.
+    /// Completes when a reader is waiting for a pool in which this request holds a share.
     pub(crate) async fn wanted(&self) {
         let admission = self.0.as_ref().and_then(|held| held.admission.as_ref());
         match admission {

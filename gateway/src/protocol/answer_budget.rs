@@ -1,11 +1,10 @@
-//! The bytes of large answers that the process holds, over all connections: of Fetch, and of what
-//! describes much.
+//! The process-wide memory budget for large responses: Fetch, Metadata, and describe and list APIs.
 //!
-//! A Fetch takes its share before it reads records and gives it back when they are written, or its
-//! connection has ended. A share is a small part of what is free, so that many clients that do not
-//! read leave something for one that does. Nobody waits in a line: an answer that is not polled
-//! must not hold up the others. With nothing left, one answer at a time may hold a first batch
-//! beyond the budget: whatever its size, a batch can be read.
+//! A Fetch reserves its share before it reads records, and releases it when they are written or the
+//! connection ends. A share is a small fraction of the free budget, so that many clients that do
+//! not read cannot starve one that does. Waiters are not queued, because a response that is not
+//! being polled must not block the others. When the budget is exhausted, one response at a time may
+//! exceed it with its first batch, so a batch of any size can be fetched.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -13,9 +12,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// A share is at most one part in so many of what is free.
+/// A share is normally limited to the free bytes divided by this.
 const PARTS: usize = 32;
-/// A share that is wanted is at least so many bytes, if they are free.
+/// That limit never falls below this many bytes.
 const SHARE_MIN: usize = 64 * 1024;
 
 /// The budget; clones share it.
@@ -26,22 +25,22 @@ pub struct AnswerBudget(Arc<Inner>);
 struct Inner {
     total: usize,
     held: Mutex<Held>,
-    /// Changes whenever something is given back.
+    /// Notified whenever a share is released or resized.
     released: watch::Sender<()>,
-    /// Answers that wait for room.
+    /// Number of responses that are waiting for a share.
     waiting: AtomicUsize,
-    /// Whether one was refused since this was asked last.
+    /// Whether a reservation has failed since the last call of `is_contended`.
     refused: AtomicBool,
 }
 
 #[derive(Debug, Default)]
 struct Held {
     bytes: usize,
-    /// Whether an answer holds a first batch beyond the budget.
+    /// Whether a response is using the single permission to exceed the budget.
     beyond: bool,
 }
 
-/// A share of the budget; given back when dropped.
+/// A reserved share of the budget, released on drop.
 #[derive(Debug)]
 pub struct Room {
     budget: AnswerBudget,
@@ -61,17 +60,18 @@ impl AnswerBudget {
         }))
     }
 
-    /// Bytes that are taken.
+    /// Bytes currently reserved.
     pub fn taken(&self) -> usize {
         self.0.held.lock().bytes
     }
 
-    /// Room for an answer of up to `wanted` bytes, of `least` at least; `None` if there is none.
+    /// Reserves up to `wanted` bytes, and at least `least`. If that does not fit, returns a share
+    /// of 0 bytes that may exceed the budget, or `None` if another response already has that one.
     pub fn take(&self, wanted: usize, least: usize) -> Option<Room> {
         self.take_beside(wanted, least, 0)
     }
 
-    /// The same with `beside` bytes more, which are never less.
+    /// Like `take`, plus a fixed overhead of `beside` bytes that is always reserved in full.
     pub fn take_beside(&self, wanted: usize, least: usize, beside: usize) -> Option<Room> {
         let mut held = self.0.held.lock();
         let free = self.0.total.saturating_sub(held.bytes);
@@ -92,10 +92,10 @@ impl AnswerBudget {
         })
     }
 
-    /// Room for an answer of `bytes`, as soon as there is some.
+    /// Waits until `bytes` can be reserved, and reserves them.
     pub async fn room(&self, bytes: usize) -> Room {
         loop {
-            // Before the try, so that nothing given back between the two is missed.
+            // Subscribe first, so that a release just after a failed attempt is not missed.
             let mut seen = self.watch();
             if let Some(room) = self.take(bytes, bytes) {
                 return room;
@@ -104,22 +104,22 @@ impl AnswerBudget {
         }
     }
 
-    /// Follows what is given back; to be asked for before [`AnswerBudget::take`], so that nothing
-    /// between the two is missed.
+    /// Subscribes to releases. Call it before [`AnswerBudget::take`], so that a release between the
+    /// two calls is not missed.
     pub fn watch(&self) -> watch::Receiver<()> {
         self.0.released.subscribe()
     }
 
-    /// Waits until something was given back since `seen` was made or waited for last.
+    /// Waits for a release that `seen` has not observed yet.
     pub async fn released(&self, seen: &mut watch::Receiver<()>) {
         let _waiting = Waiting::new(&self.0.waiting);
         if seen.changed().await.is_err() {
-            // The sender is in `self`.
+            // Unreachable: `self` owns the sender.
             std::future::pending::<()>().await;
         }
     }
 
-    /// Whether an answer waits for room, or was refused some since this was asked last.
+    /// Whether a response is waiting for a share, or has failed to get one since the last call.
     pub fn is_contended(&self) -> bool {
         let refused = self.0.refused.swap(false, Ordering::Relaxed);
         refused || self.0.waiting.load(Ordering::Relaxed) > 0
@@ -127,12 +127,13 @@ impl AnswerBudget {
 }
 
 impl Room {
-    /// Bytes that may be read into it; a first batch may be larger.
+    /// The reserved bytes, which limit the read. The first batch may exceed them.
     pub fn limit(&self) -> usize {
         self.bytes
     }
 
-    /// Makes the room as large as what was read; false if that cannot be had.
+    /// Resizes the share to the `bytes` actually read. Returns false if they do not fit and another
+    /// response already exceeds the budget.
     pub fn fit(&mut self, bytes: usize) -> bool {
         let inner = &self.budget.0;
         let mut held = inner.held.lock();
@@ -184,7 +185,7 @@ impl Drop for Waiting<'_> {
     }
 }
 
-/// What an answer holds of the budget; not part of what it says, so all are equal.
+/// The share that a response carries. It is not part of the content, so all values compare equal.
 #[derive(Debug, Clone, Default)]
 pub struct AnswerRoom {
     _held: Option<Arc<Room>>,
@@ -230,7 +231,7 @@ mod tests {
         let small = budget.take(1000, 0).unwrap();
         assert_eq!(small.limit(), 1000);
         held.push(small);
-        // What is left goes in least shares, then one first batch, then nothing.
+        // The rest goes in minimum shares, then one share exceeds the budget, then `take` fails.
         while let Some(room) = budget.take(10 * MIB, 0) {
             held.push(room);
         }
@@ -258,7 +259,7 @@ mod tests {
         assert!(budget.released(&mut seen).now_or_never().is_some());
         let mut second = budget.take(MIB, 3 * MIB).unwrap();
         assert_eq!(second.limit(), 0);
-        // What turned out to fit into the budget is not beyond it any more.
+        // A share that turns out to fit lets another response exceed the budget.
         assert!(second.fit(MIB / 2));
         assert_eq!(budget.taken(), MIB / 2);
         assert_eq!(budget.take(MIB, 3 * MIB).unwrap().limit(), 0);
@@ -269,7 +270,7 @@ mod tests {
         let budget = AnswerBudget::new(32 * MIB);
         let held = budget.take_beside(10 * MIB, 0, 20 * MIB).unwrap();
         assert_eq!(held.limit(), 20 * MIB + 12 * MIB / PARTS);
-        // More than there is is there once.
+        // Only one share at a time may exceed the budget.
         let beyond = budget.take_beside(10 * MIB, 0, 20 * MIB).unwrap();
         assert_eq!(beyond.limit(), 0);
         assert!(budget.take_beside(10 * MIB, 0, 20 * MIB).is_none());

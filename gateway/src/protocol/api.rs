@@ -1,15 +1,16 @@
-//! What a request and its answer are between the wire and the handlers.
+//! The request and response types that pass between the wire and the handlers, and the table of
+//! supported APIs.
 //!
-//! A call has two stages. The future that [`ApiService::call`] returns completes when the request
-//! is *ordered*: classified, offsets assigned, queued for commit. Only then is the next request of
-//! that connection read; a Produce that waits for a coordinator is ordered while those of other
-//! producers are. The answer is a second future inside [`Staged::Later`]; answers leave in
-//! request order.
+//! A call has two stages. The first, the future that [`ApiService::call`] returns, completes when
+//! the request is *ordered*: for Produce, its batches are checked, have offsets and are queued for
+//! a group commit. Only then is the connection's next request read. A Produce that waits for its
+//! coordinator does not delay other producers. The second stage is the future in [`Staged::Later`],
+//! which yields the response. Responses are sent in request order.
 //!
-//! Kinds whose first stage gives what they do its place overlap ([`crate::net::order`]): their
-//! second stage makes progress without being polled, and dropping it cancels nothing that was
-//! ordered. All others begin when everything before them is settled, and nothing begins before they
-//! are; they may do all they do in the second stage.
+//! Requests overlap if their first stage fixes the order of their effects ([`crate::net::order`]).
+//! Their second stage makes progress without being polled, and dropping it cancels no effect
+//! (`INV-W2`). Any other request runs alone on its connection, so it may do all its work in the
+//! second stage.
 
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -27,23 +28,23 @@ use crate::protocol::turns::Turns;
 use crate::protocol::wire::fetch::FetchReply;
 use crate::protocol::wire::wide::Wide;
 
-/// First version of AddPartitionsToTxn that is of brokers, for several transactions.
+/// First broker-to-broker version of AddPartitionsToTxn, which batches several transactions.
 pub(crate) const ADD_OF_BROKERS_FROM: i16 = 4;
 
 /// The outcome of the first stage.
 pub enum Staged<R> {
-    /// Answered.
+    /// The response is ready.
     Now(R),
-    /// Ordered; the answer follows. The request stays counted until it is written.
+    /// The response follows. The request counts against the memory budget until it is written.
     Later(BoxFuture<'static, R>),
-    /// The same, for an answer that may be long in coming and keeps no byte of the request: it is
-    /// counted no more.
+    /// Like `Later`, for a response that may take long and keeps no bytes of the request. The
+    /// request's share of the memory budget is released immediately.
     Parked(BoxFuture<'static, R>),
-    /// There is no answer (Produce with acks=0).
+    /// There is no response (Produce with acks=0).
     Silent,
-    /// There is no answer either, but what was ordered may fail yet: then the connection is closed.
+    /// There is no response, but the queued write may still fail, which closes the connection.
     Unsaid(BoxFuture<'static, Option<CloseReason>>),
-    /// The connection is closed without an answer.
+    /// The connection is closed without a response.
     Close(CloseReason),
 }
 
@@ -61,7 +62,7 @@ impl<R> std::fmt::Debug for Staged<R> {
 }
 
 impl<R: Send + 'static> Staged<R> {
-    /// Applies `f` to the answer, whenever it comes.
+    /// Applies `f` to the response once it is ready.
     pub fn map<S: Send + 'static>(self, f: impl FnOnce(R) -> S + Send + 'static) -> Staged<S> {
         match self {
             Self::Now(reply) => Staged::Now(f(reply)),
@@ -74,63 +75,64 @@ impl<R: Send + 'static> Staged<R> {
     }
 }
 
-/// Why a connection is closed without an answer: one log line.
+/// Why a connection is closed without a response. The message is used in the log.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CloseReason {
-    /// Kafka closes on a version it does not know, except for ApiVersions.
+    /// As in Kafka, an unsupported version closes the connection, except for ApiVersions.
     #[error("unsupported version {version} of API key {key}")]
     UnsupportedVersion {
-        /// Api key.
+        /// API key.
         key: i16,
-        /// Version asked for.
+        /// Requested version.
         version: i16,
     },
-    /// An api key that is not offered.
+    /// The API key is not supported.
     #[error("unsupported API key {0}")]
     UnsupportedKey(i16),
-    /// The frame guard or the decoder refused the bytes.
+    /// Schema validation or the decoder rejected the frame.
     #[error("malformed request: {0}")]
     Malformed(String),
-    /// A partition failed in a Produce with acks=0, which has no other way to say so.
+    /// A partition failed in a Produce with acks=0, which has no response to report the error in.
     #[error("Produce with acks=0 failed with {} ({})", error_name::name(*.0), .0)]
     UnacknowledgedError(i16),
-    /// The connection ended while the request waited for those before it: it was not ordered.
+    /// The connection ended while the request waited for earlier ones, so it had no effect. Layers
+    /// also use this to close a connection for a reason that they have already logged.
     #[error("the connection ended before the request was processed")]
     Over,
-    /// A defect of ours; the panic text is in the log.
+    /// A bug in the broker, such as a panic. The log has the details.
     #[error("internal error")]
     Internal,
 }
 
-/// What is fixed for one connection.
+/// State shared by all requests of a connection.
 #[derive(Debug)]
 pub struct ConnectionContext {
-    /// A number for logs; unique in the process.
+    /// Connection ID, unique in the process. Internal requests use 0.
     pub id: u64,
     /// The client's address; `None` in simulation.
     pub peer: Option<SocketAddr>,
-    /// The address of ours that it has connected to; `None` in simulation.
+    /// The broker address that the client connected to; `None` in simulation.
     pub local: Option<SocketAddr>,
-    /// Index of the listener in the broker's configuration: answers carry its addresses.
+    /// Index of the listener in the broker's configuration. Responses advertise its addresses.
     pub listener: usize,
     /// Name and version of the client's software, from ApiVersions v3+.
     pub software: OnceLock<(StrBytes, StrBytes)>,
-    /// What requests that are not settled concern.
+    /// The transactional IDs, producers and groups that have a request in flight.
     pub turns: Turns,
 }
 
-/// What a handler knows of its request besides the body.
+/// The header fields and connection state that a handler gets with the request body.
 #[derive(Debug, Clone)]
 pub struct RequestContext {
     /// The connection.
     pub connection: Arc<ConnectionContext>,
-    /// Request version, already within the offered range.
+    /// Request version, already checked to be supported.
     pub version: i16,
-    /// Client id of the header.
+    /// Client ID from the request header.
     pub client_id: Option<StrBytes>,
-    /// When the frame was complete, on the monotonic clock.
+    /// When the frame's last byte arrived, on the monotonic clock.
     pub received: Duration,
-    /// The bytes of the frame in the budget for requests in memory.
+    /// The frame's share of the request memory budget.
     pub admitted: Admitted,
 }
 
@@ -155,12 +157,12 @@ impl RequestContext {
     }
 }
 
-/// Where a decoded request goes: the broker in production, a double in tests of the shell.
+/// Handles decoded requests: the broker in production, a test double in tests of the network code.
 pub trait ApiService: Clone + Send + Sync + 'static {
-    /// Orders the request; the first stage is the returned future. It must not wait for anything
-    /// unbounded, because the next request of the connection is read only after it, and it is
-    /// never dropped half-way. Its turn (`crate::protocol::turns`) may be long in coming: then it
-    /// is not ordered once the connection is over.
+    /// Returns the first stage, which orders the request. That future is never dropped half-way.
+    /// Its waits must be bounded, because the connection's next request is read only after it. The
+    /// wait for earlier requests (`crate::protocol::turns`) may be long, so it ends, with no
+    /// effect, when the connection closes.
     fn call(
         &self,
         ctx: RequestContext,
@@ -168,26 +170,26 @@ pub trait ApiService: Clone + Send + Sync + 'static {
     ) -> BoxFuture<'static, Staged<ApiResponse>>;
 }
 
-/// One row of the handler list, for ApiVersions and the docs.
+/// One row of the API table, for ApiVersions and the docs.
 #[derive(Debug, Clone)]
 pub struct ApiInfo {
-    /// Api key.
+    /// API key.
     pub key: i16,
-    /// Kafka's name.
+    /// Kafka's name for the API.
     pub name: &'static str,
-    /// Versions that are served.
+    /// Supported versions.
     pub versions: RangeInclusive<i16>,
-    /// Lowest version that ApiVersions claims: Produce claims 0 though 0-2 are refused, because
-    /// old librdkafka disables features otherwise (KAFKA-18659).
+    /// Lowest version that ApiVersions advertises. Produce advertises 0 although v0-2 are rejected,
+    /// because old librdkafka versions would otherwise disable features.
     pub advertised_min: i16,
     /// Behaviour and differences from Kafka, one line for the docs table.
     pub notes: &'static str,
 }
 
-/// The handler list: the only place that knows keys and versions. From it come [`ApiRequest`],
-/// [`ApiResponse`], decoding, encoding, dispatch, the ApiVersions answer and the docs table.
+/// The API table: the single source of supported keys and versions. It generates [`ApiRequest`],
+/// [`ApiResponse`], decoding, encoding, dispatch, the ApiVersions response and the docs table.
 ///
-/// Row: variant, key, served versions, advertised minimum, request type, response type, notes.
+/// Row: variant, key, supported versions, advertised minimum, request type, response type, notes.
 #[macro_export]
 macro_rules! api_list {
     ($apply:ident) => {
@@ -375,25 +377,25 @@ macro_rules! define_messages {
         pub enum ApiResponse { $($name(Box<$response>),)* }
 
         impl ApiRequest {
-            /// The api key.
+            /// The API key.
             pub fn key(&self) -> i16 {
                 match self { $(Self::$name(_) => $key,)* }
             }
         }
 
         impl ApiResponse {
-            /// The api key.
+            /// The API key.
             pub fn key(&self) -> i16 {
                 match self { $(Self::$name(_) => $key,)* }
             }
 
-            /// Kafka's name of the api.
+            /// Kafka's name for the API.
             pub fn name(&self) -> &'static str {
                 match self { $(Self::$name(_) => stringify!($name),)* }
             }
         }
 
-        /// The handler list as data, in order of keys.
+        /// The API table as data, sorted by key.
         pub fn api_table() -> Vec<ApiInfo> {
             vec![$(ApiInfo {
                 key: $key,
@@ -409,19 +411,19 @@ macro_rules! define_messages {
 api_list!(define_messages);
 
 impl ApiResponse {
-    /// What the response holds of the budget for answers, to be kept until it is written.
+    /// Takes the response's share of the response memory budget. Keep it until the write completes.
     pub fn take_room(&mut self) -> AnswerRoom {
         self.room().map(std::mem::take).unwrap_or_default()
     }
 
-    /// Gives the response what it holds of the budget for answers.
+    /// Attaches a share of the response memory budget, if this type of response can hold one.
     pub(crate) fn put_room(&mut self, room: AnswerRoom) {
         if let Some(place) = self.room() {
             *place = room;
         }
     }
 
-    /// The place for it, in responses that can be large whatever their request was.
+    /// The field for that share. Only responses that can be large for a small request have one.
     fn room(&mut self) -> Option<&mut AnswerRoom> {
         match self {
             Self::Fetch(reply) => Some(&mut reply.room),

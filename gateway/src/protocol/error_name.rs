@@ -2,8 +2,8 @@
 
 use kafka_protocol::error::ResponseError;
 
-/// Kafka's name of an error, as `NOT_COORDINATOR`; `UNKNOWN` for a number without a name, so that
-/// the label stays bounded.
+/// Kafka's name for an error code, such as `NOT_COORDINATOR`. All unknown codes are `UNKNOWN`, so
+/// that metric labels stay bounded.
 pub fn name(code: i16) -> String {
     match ResponseError::try_from_code(code) {
         None | Some(ResponseError::Unknown(_)) => "UNKNOWN".to_owned(),

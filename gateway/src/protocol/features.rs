@@ -1,43 +1,43 @@
-//! The features that the cluster offers and has finalized: the one table of them.
+//! The table of supported features and their finalized levels (KIP-584).
 
 use coordinator::service::cluster::FinalizedFeatures;
 
-/// The transaction protocol: 2 has epochs that grow with every transaction (KIP-890).
+/// The transaction protocol. Level 2 bumps the producer epoch with every transaction (KIP-890).
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 /// Its highest level.
 pub const TRANSACTION_VERSION_MAX: i16 = 2;
-/// At level 1 there are consumer groups (KIP-848).
+/// Level 1 enables the consumer group protocol (KIP-848).
 const GROUP_VERSION: &str = "group.version";
 
 /// One feature (KIP-584).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Feature {
-    /// Kafka's name, as `transaction.version`.
+    /// Kafka's name, such as `transaction.version`.
     pub name: &'static str,
-    /// Lowest level this broker knows.
+    /// Lowest level this broker supports.
     pub min: i16,
-    /// Highest level this broker knows.
+    /// Highest level this broker supports.
     pub max: i16,
-    /// Level in force in the cluster; 0 is off, and then clients are not told.
+    /// Level in effect in the cluster. 0 means disabled, and is not advertised to clients.
     pub finalized: i16,
 }
 
-/// What ApiVersions tells about features.
+/// The features that ApiVersions advertises.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Features {
-    /// The table, in order of names.
+    /// The features, sorted by name.
     pub table: Vec<Feature>,
-    /// Grows with every change of a finalized level, from 0. Clients ignore the levels at -1.
+    /// Starts at 0 and increases when a finalized level changes. At -1, clients ignore the levels.
     pub epoch: i64,
 }
 
 impl Features {
-    /// The features of this version at the levels that the cluster has finalized.
+    /// The features of this build, at the levels that the cluster has finalized.
     pub fn of(finalized: &FinalizedFeatures) -> Self {
         Self::within(finalized, 1)
     }
 
-    /// The same for a broker whose settings limit `group.version`.
+    /// Like `of`, for a broker whose configuration limits `group.version` to `group_max`.
     pub(crate) fn within(finalized: &FinalizedFeatures, group_max: i16) -> Self {
         Self {
             table: vec![
@@ -64,7 +64,7 @@ pub(crate) fn group_version(finalized: &FinalizedFeatures, max: i16) -> i16 {
     (finalized.levels.get(GROUP_VERSION)).map_or(max, |level| max.min(*level))
 }
 
-/// The level of `transaction.version`, 0 to 2. A newer software may have left a higher one.
+/// The level of `transaction.version`, clamped to 0 to 2: a newer release may have stored more.
 pub fn transaction_version(finalized: &FinalizedFeatures) -> i16 {
     let level = finalized.levels.get(TRANSACTION_VERSION);
     level.map_or(0, |level| (*level).clamp(0, TRANSACTION_VERSION_MAX))

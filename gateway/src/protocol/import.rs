@@ -1,5 +1,4 @@
-//! How `fencepost mirror` asks for an import. The reasons are in
-//! `docs/decisions/0021-imports-are-produce-requests.md`.
+//! The protocol with which `fencepost mirror` imports batches into a mirror topic.
 //!
 //! An import is a Produce request of version [`VERSION`] with `acks` set to [`ACKS`]. The records
 //! of a partition are any number of batches that continue its log without a gap. The response has
@@ -23,5 +22,5 @@ pub const PROMOTED_CONFIG: &str = "fencepost.mirror.promoted";
 pub const COPIED_CONFIG: &str = "fencepost.mirror.copied.offsets";
 /// The topic configs that describe a mirror. They are permanent.
 pub const CONFIGS: [&str; 3] = [SOURCE_CONFIG, PROMOTED_CONFIG, COPIED_CONFIG];
-/// The broker config that lists who may import.
+/// The broker config that lists the hosts that may import.
 pub const HOSTS_CONFIG: &str = "mirror.allowed.hosts";

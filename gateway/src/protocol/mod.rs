@@ -1,6 +1,6 @@
-//! Requests and responses as values, and their encoding. What travels with a request through every
-//! layer belongs here too: its share of the memory budgets, and its turn on the connection. This
-//! module imports no other module of the crate.
+//! Request and response types, and their encoding. The state that accompanies a request through
+//! every layer belongs here too: its share of the memory budgets, and its ordering on the
+//! connection. This module imports no other module of the crate.
 
 pub mod admitted;
 pub mod answer_budget;

@@ -8,11 +8,11 @@ use std::fmt::Write as _;
 use regex_automata::meta::Regex;
 use regex_automata::util::syntax;
 
-/// Bytes of a pattern.
+/// Maximum length of a pattern, in bytes.
 const LEN_MAX: usize = 32_767;
-/// Bytes that a compiled pattern may take.
+/// Maximum size of a compiled pattern, in bytes.
 const COMPILED_MAX: usize = 4 << 20;
-/// Levels of nesting.
+/// Maximum nesting depth.
 const DEPTH_MAX: u32 = 64;
 /// RE2's largest repetition count.
 const REPEAT_MAX: u32 = 1000;
@@ -91,7 +91,7 @@ impl<'a> Translator<'a> {
         write!(self.out, r"\x{{{:x}}}", u32::from(c)).unwrap_or_default();
     }
 
-    /// Copies a repetition operator; whether there is one. Any other `{` is a literal.
+    /// Copies a repetition operator, and returns whether there was one. Any other `{` is a literal.
     fn repetition(&mut self) -> Option<bool> {
         let mut len = usize::from(self.rest.starts_with(['*', '+', '?']));
         if let Some(inside) = self.rest.strip_prefix('{')
@@ -116,7 +116,7 @@ impl<'a> Translator<'a> {
         Some(len > 0)
     }
 
-    /// After `(`; whether a group opens. `(?i)` only sets flags.
+    /// Translates the text after `(`, and returns whether a group opens. `(?i)` only sets flags.
     fn group(&mut self) -> Option<bool> {
         if self.eat("?P<") || self.eat("?<") {
             let name = self.until(">")?;
@@ -135,7 +135,7 @@ impl<'a> Translator<'a> {
         Some(true)
     }
 
-    /// After `\`, outside a class.
+    /// Translates the text after `\`, outside a character class.
     fn escape(&mut self) -> Option<()> {
         if self.eat("Q") {
             let quoted = self.until(r"\E");
@@ -160,7 +160,7 @@ impl<'a> Translator<'a> {
         Some(())
     }
 
-    /// After `[`.
+    /// Translates a character class, after its `[`.
     fn class(&mut self) -> Option<()> {
         let open = if self.eat("^") { "[^" } else { "[" };
         self.out.push_str(open);
@@ -225,7 +225,7 @@ impl<'a> Translator<'a> {
         Some(())
     }
 
-    /// After `\`: one character.
+    /// Parses one escaped character, after its `\`.
     fn escaped_char(&mut self) -> Option<char> {
         let octal = self.rest.bytes().take(3);
         let octal = octal

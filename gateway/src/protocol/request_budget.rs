@@ -1,11 +1,10 @@
-//! The bytes of requests that the process holds, over all connections (docs/decisions/0012).
+//! The process-wide memory budget for requests.
 //!
-//! What is counted is buffers, as their bytes come in; a claimed length alone takes little. Frames
-//! of up to [`SMALL_MAX`] have a quarter of the budget to themselves. Who finds no room waits in
-//! the order of asking, or goes beyond the budget with this one frame: one at a time and part may,
-//! so that frames that hold their beginnings and wait for more can't wait for each other for ever.
-//! Frames of more than [`HUGE_PARTS`] of the larger part are beyond it from their start, one at a
-//! time, whatever else there is.
+//! Buffers are counted as their bytes arrive, so a declared frame length alone reserves little. A
+//! quarter of the budget is a pool for frames of up to [`SMALL_MAX`] bytes; the rest is the large
+//! pool. When a pool is full, readers wait in FIFO order. One frame per pool may exceed the budget,
+//! so that partly read frames cannot deadlock waiting for each other's memory. *Huge* frames (see
+//! [`HUGE_PARTS`]) are outside the budget from the start, and are admitted one at a time.
 
 use std::io;
 use std::ops::BitOr;
@@ -18,13 +17,13 @@ use crate::protocol::admitted::Admitted;
 
 /// Bytes per permit of the budget.
 const UNIT: usize = 1024;
-/// Largest frame that is small.
+/// Largest frame that may use the small pool.
 const SMALL_MAX: usize = 64 * 1024;
-/// The part of the budget that only small frames may use: one in so many.
+/// The small pool is the budget divided by this.
 const SMALL_PARTS: usize = 4;
-/// A frame is huge if it has more than one part in so many of the rest.
+/// A frame is huge if it exceeds both `SMALL_MAX` and the large pool divided by this.
 const HUGE_PARTS: usize = 4;
-/// With little left, the beginning of a frame takes so many times what has come of it.
+/// When memory is short, a partly read frame reserves this multiple of the bytes received so far.
 const STEP: usize = 4;
 
 /// The budget; clones share it.
@@ -36,14 +35,13 @@ struct Inner {
     small: Pool,
     large: Pool,
     huge: Arc<Semaphore>,
-    /// Readers that wait, by the part that they wait for.
+    /// Number of waiting readers, per pool.
     waiting: [AtomicUsize; PARTS],
-    /// Tells that one began to.
+    /// Notified when a reader starts to wait.
     wanted: Notify,
 }
 
-/// A part of the budget. Who waits for room waits for one of them, and what others hold of the
-/// rest is of no use to it.
+/// Identifies a pool. A reader waits for one pool, so releasing memory in another does not help it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 enum Part {
@@ -52,10 +50,10 @@ enum Part {
     Huge,
 }
 
-/// How many parts there are.
+/// Number of pools, counting the single permit for huge frames as one.
 pub(crate) const PARTS: usize = 3;
 
-/// Some of the parts of the budget.
+/// A set of pools.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Parts(u8);
 
@@ -67,12 +65,12 @@ impl Parts {
         Self(1 << part as u8)
     }
 
-    /// Whether one of them is among `others`.
+    /// Whether the two sets intersect.
     pub fn meets(self, others: Self) -> bool {
         self.0 & others.0 != 0
     }
 
-    /// Which of all parts these are, in a fixed order.
+    /// Whether the set contains each pool, in the order small, large, huge.
     pub(crate) fn each(self) -> [bool; PARTS] {
         [Part::Small, Part::Large, Part::Huge].map(|part| self.meets(Self::of(part)))
     }
@@ -99,17 +97,17 @@ struct Pool {
     part: Part,
     units: Arc<Semaphore>,
     total: usize,
-    /// Who has it reads its frame to the end without asking for more.
+    /// A single permit to exceed the budget. Its holder reads the rest of its frame uncounted.
     beyond: Arc<Semaphore>,
 }
 
-/// Room for a frame.
+/// Memory reserved for a frame.
 #[derive(Debug)]
 pub(crate) struct Share {
     _permit: OwnedSemaphorePermit,
-    /// The part that it is of; the place of a connection is of none.
+    /// The pool that it belongs to; empty for a connection's own allowance.
     parts: Parts,
-    /// Whether it is for the whole frame, whatever was asked for.
+    /// Whether it covers the whole frame, however many bytes were requested.
     pub(crate) whole: bool,
 }
 
@@ -157,7 +155,7 @@ impl Share {
         }
     }
 
-    /// The place of a connection, beside the budget.
+    /// A connection's own allowance, which is outside the shared budget.
     pub(crate) fn place(permit: OwnedSemaphorePermit) -> Self {
         Self::of(Parts::default(), permit, true)
     }
@@ -186,12 +184,12 @@ impl ByteBudget {
         }))
     }
 
-    /// Bytes that are taken; what is beyond the budget is not among them.
+    /// Bytes currently reserved, excluding frames that are outside the budget.
     pub fn taken(&self) -> usize {
         (self.0.small.taken() + self.0.large.taken()) * UNIT
     }
 
-    /// The parts that readers wait for.
+    /// The pools that readers are waiting for.
     pub fn contended(&self) -> Parts {
         let parts = [Part::Small, Part::Large, Part::Huge];
         let wanted = parts.into_iter().zip(&self.0.waiting);
@@ -199,10 +197,10 @@ impl ByteBudget {
         wanted.fold(Parts::default(), |all, (part, _)| all | Parts::of(part))
     }
 
-    /// Completes when a reader waits for one of `held`.
+    /// Completes when a reader is waiting for one of the pools in `held`.
     pub(crate) async fn wanted(&self, held: Parts) {
         loop {
-            // Made before the look, so that nothing between the two is missed.
+            // Subscribe before the check, so that a notification between the two is not missed.
             let wanted = self.0.wanted.notified();
             if self.contended().meets(held) {
                 return;
@@ -211,9 +209,10 @@ impl ByteBudget {
         }
     }
 
-    /// How many bytes of a frame with `end` in all, of which `len` have come, are to be admitted
-    /// next: all while more than half would still be free, or if the connection has brought a
-    /// frame of about `end` bytes before. More than has come is taken by who has earned it.
+    /// How many bytes in total to reserve for a frame of `end` bytes, of which `len` have arrived.
+    /// The whole frame if it is small or huge, if half the large pool would stay free, or if the
+    /// connection has already sent a frame of about that size (`last`). Otherwise the reservation
+    /// grows with `len`, so that a client cannot hold much memory without sending data.
     pub(crate) fn step(&self, end: usize, len: usize, last: usize) -> usize {
         if self.is_huge(end) || end <= SMALL_MAX || end / 2 <= last {
             return end;
@@ -226,7 +225,7 @@ impl ByteBudget {
         len.saturating_mul(STEP).min(end)
     }
 
-    /// Room for `bytes` of a frame with `end` in all, if there is some.
+    /// Reserves `bytes` for a frame of `end` bytes, if they are free.
     pub(crate) fn try_take(&self, end: usize, bytes: usize) -> Option<Share> {
         if self.is_huge(end) {
             let permit = Arc::clone(&self.0.huge).try_acquire_owned().ok()?;
@@ -236,10 +235,11 @@ impl ByteBudget {
         small.flatten().or_else(|| self.0.large.try_take(bytes))
     }
 
-    /// The same, as soon as there is some. May be dropped.
+    /// Waits for `bytes` for a frame of `end` bytes, or for the permit to exceed the budget. Cancel
+    /// safe.
     ///
     /// # Errors
-    /// None while the process lives.
+    /// Only if a semaphore is closed, which does not happen while the process runs.
     pub(crate) async fn take(&self, end: usize, bytes: usize) -> io::Result<Share> {
         if self.is_huge(end) {
             let _waiting = Waiting::new(&self.0, Part::Huge);
@@ -282,32 +282,32 @@ impl Drop for Waiting<'_> {
     }
 }
 
-/// What admits the frames of one connection.
+/// Reserves memory for the frames of one connection.
 #[derive(Debug)]
 pub struct Admission {
-    /// What all connections share.
+    /// The budget shared by all connections.
     pub(crate) budget: ByteBudget,
-    /// Room for one small request of this connection, beside the budget.
+    /// The connection's own allowance: one small request, outside the shared budget.
     pub(crate) place: Arc<Semaphore>,
 }
 
 impl Admission {
-    /// Of a new connection.
+    /// For a new connection.
     pub(crate) fn new(budget: ByteBudget) -> Arc<Self> {
         let place = Arc::new(Semaphore::new(1));
         Arc::new(Self { budget, place })
     }
 
-    /// What frames hold whose buffer has these shares.
+    /// Wraps a buffer's shares in the handle that its requests hold.
     pub(crate) fn admitted(self: &Arc<Self>, shares: Shares) -> Admitted {
         Admitted::new(shares, false, Arc::clone(self))
     }
 
-    /// Admits a request of `bytes` that is there already: into the budget, or into the place that
-    /// its connection has beside it, whatever others hold. May be dropped.
+    /// Admits a request of `bytes` that has already arrived. If the budget is full, it uses the
+    /// connection's own allowance, which other connections cannot exhaust. Cancel safe.
     ///
     /// # Errors
-    /// None while the process lives.
+    /// Only if a semaphore is closed, which does not happen while the process runs.
     pub(crate) async fn admit(self: &Arc<Self>, bytes: usize) -> io::Result<Admitted> {
         let free = self.budget.try_take(bytes, bytes);
         let (share, is_place) = if let Some(share) = free {
@@ -328,10 +328,10 @@ impl Admission {
     }
 }
 
-/// What one buffer holds of the budget: seldom more than one.
+/// The shares that one buffer holds; usually just one.
 pub(crate) type Shares = smallvec::SmallVec<[Share; 2]>;
 
-/// The parts of the budget that these are of.
+/// The pools that these shares belong to.
 pub(crate) fn parts(shares: &[Share]) -> Parts {
     let each = shares.iter().map(|share| share.parts);
     each.fold(Parts::default(), Parts::bitor)
@@ -358,7 +358,7 @@ mod tests {
         assert_eq!(budget.taken(), 12 * MIB + SMALL_MAX);
         drop((held, small));
         assert_eq!(budget.taken(), 0);
-        // Small ones may have everything.
+        // Small frames may use both pools.
         let mut held = Vec::new();
         while let Some(share) = budget.try_take(SMALL_MAX, SMALL_MAX) {
             held.push(share);
@@ -397,7 +397,7 @@ mod tests {
         assert_eq!(budget.contended(), large);
         assert_eq!(parts(std::slice::from_ref(&all)), large);
         assert!(budget.wanted(large).now_or_never().is_some());
-        // One of more than 3 MiB needs nothing of it.
+        // A frame over 3 MiB is huge, and uses neither pool.
         let huge = budget.try_take(50 * MIB, 50 * MIB).unwrap();
         assert!(huge.whole && budget.taken() == 12 * MIB);
         assert!(budget.try_take(4 * MIB, 4 * MIB).is_none(), "one at a time");
@@ -423,7 +423,7 @@ mod tests {
         drop(huge);
         let second = second.now_or_never().unwrap().unwrap();
         assert_eq!(second.parts, Parts::of(Part::Huge));
-        // What a small frame took of the large part, large ones may want back.
+        // A small frame's share of the large pool belongs to that pool, where large frames wait.
         let all = budget.try_take(SMALL_MAX, 4 * MIB).unwrap();
         let more = budget.try_take(SMALL_MAX, MIB).unwrap();
         assert_eq!((all.parts, more.parts), (small, large));
@@ -440,7 +440,7 @@ mod tests {
         let admission = Admission::new(budget.clone());
         let first = admission.admit(4 * KIB).now_or_never().unwrap().unwrap();
         let parked = first.parked().unwrap();
-        // Another takes what goes beyond the budget.
+        // Other readers take the permit to exceed the budget.
         let beyond = budget.take(SMALL_MAX, SMALL_MAX).now_or_never().unwrap();
         assert!(beyond.unwrap().whole);
         let beyond = budget.take(SMALL_MAX, SMALL_MAX).now_or_never().unwrap();

@@ -21,28 +21,28 @@ pub struct Exchange {
     /// `None` for PLAIN.
     scram: Option<Scram>,
     challenged: Option<Challenged>,
-    /// The model for the challenges of unknown users.
+    /// The credential that challenges for unknown users imitate.
     decoy: Option<Arc<Credential>>,
 }
 
 #[derive(Debug)]
 struct Challenged {
     user: String,
-    /// The accepted beginnings of the client's last message.
+    /// The accepted prefixes of the client's final message.
     expected: [String; 2],
     /// The two messages so far, as they are signed.
     messages: String,
 }
 
-/// What a token leads to.
+/// The result of processing a client token.
 #[derive(Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Step {
     /// The server's challenge.
     Challenge(String),
-    /// The user, and the server's last token.
+    /// Success: the user name, and the server's final token.
     Done(String, String),
-    /// The user that was claimed; empty if the token is malformed.
+    /// Failure: the claimed user name, which is empty if the token is malformed.
     Failed(String),
 }
 
@@ -56,12 +56,12 @@ impl Exchange {
         }
     }
 
-    /// Without a decoy the first user is the model, as on brokers that do not know decoys.
+    /// Without a decoy, unknown users imitate the first user, as on brokers without decoy support.
     pub(crate) fn with_decoy(self, decoy: Option<Arc<Credential>>) -> Self {
         Self { decoy, ..self }
     }
 
-    /// Takes the client's token. `nonce` must be new.
+    /// Processes the client's token. `nonce` must never be reused.
     pub fn step(&mut self, token: &[u8], (passwords, credentials): Users<'_>, nonce: &str) -> Step {
         let step = str::from_utf8(token).ok().and_then(|token| {
             Some(match (self.scram, self.challenged.take()) {

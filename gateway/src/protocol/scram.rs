@@ -37,7 +37,7 @@ impl Scram {
         self as i8
     }
 
-    /// The mechanism of a name, in any case.
+    /// Parses a mechanism name, ignoring case.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL
             .into_iter()
@@ -114,7 +114,7 @@ impl Scram {
     }
 }
 
-/// Unpredictable text.
+/// A random nonce.
 pub fn nonce() -> String {
     uuid::Uuid::new_v4().simple().to_string()
 }

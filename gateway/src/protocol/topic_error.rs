@@ -1,12 +1,12 @@
 //! The errors of requests that create, alter or delete topics.
 
-/// Reasons, never numbers: `error_code` maps them.
+/// Why a topic request failed. `handlers::error_code` maps each reason to a Kafka error code.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TopicError {
     /// The name is not one that Kafka allows.
     #[error("Topic name is invalid: {0}")]
     InvalidName(String),
-    /// There is such a topic, or one that differs only in `.` and `_`.
+    /// The topic exists, or its name collides with one that differs only in `.` and `_`.
     #[error("{0}")]
     Exists(String),
     /// There is no such topic.
@@ -15,30 +15,30 @@ pub enum TopicError {
     /// Too many partitions in one topic.
     #[error("Invalid partition count {asked}: a topic must have 1 to {max} partitions.")]
     TooManyPartitions {
-        /// Asked for.
+        /// Requested partition count.
         asked: u32,
-        /// Allowed.
+        /// Highest allowed partition count.
         max: u32,
     },
-    /// The files of the topic of that name are damaged.
+    /// The topic's files are corrupt.
     #[error("{0}")]
     Damaged(String),
-    /// A topic can only grow.
+    /// The new partition count is not higher than the current one.
     #[error("{0}")]
     NotMorePartitions(String),
-    /// The cluster takes no more partitions.
+    /// The cluster's partition limit would be exceeded.
     #[error("{0}")]
     NoRoom(String),
-    /// A config that is not known, not valid, or without effect here.
+    /// A config is unknown, invalid, or has no effect in Fencepost.
     #[error("{0}")]
     InvalidConfig(String),
-    /// A config that a broker does not take while it runs.
+    /// A broker config cannot be changed at runtime.
     #[error("{0}")]
     NotDynamic(String),
     /// Another broker is the controller.
     #[error("This is not the correct controller for this cluster.")]
     NotController,
-    /// It did not happen, or may have; trying again finds out.
+    /// The change may or may not have been applied. The client should retry.
     #[error("The change may not have been saved; retry the request. Cause: {0}")]
     Unavailable(String),
 }

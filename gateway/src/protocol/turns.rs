@@ -1,10 +1,9 @@
-//! Who comes first among requests of a connection that overlap (`crate::net::order`).
+//! Orders a connection's overlapping requests (`crate::net::order`) by key (`INV-W2`).
 //!
-//! What concerns one transactional id, producer or group keeps its order: a request takes a turn
-//! for what it concerns until it is settled, and one behind it that concerns the same waits. The
-//! first batch of a transaction on a partition is ordered when its coordinator has answered
-//! (KIP-890), so Produce takes a turn until then. Requests of others go on meanwhile, side by side,
-//! and share the writes of their coordinators.
+//! A *turn* is a per-connection lock on a transactional ID, producer or group. A request holds it
+//! until its response is ready, and later requests with the same key wait. A transaction's first
+//! batch on a partition is queued only after its coordinator has verified it (KIP-890), so Produce
+//! holds a turn until then. Requests with other keys run concurrently and share coordinator writes.
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, resume_unwind};
@@ -20,27 +19,27 @@ use tokio_util::sync::CancellationToken;
 use crate::protocol::admitted::Admitted;
 use crate::protocol::api::{ApiResponse, CloseReason, ConnectionContext, Staged};
 
-/// What a request concerns.
+/// An ordering key. Requests that share one take effect in the order in which they were sent.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Key {
-    /// A transactional id.
+    /// A transactional ID.
     Transaction(Arc<str>),
     /// A producer.
     Producer(ProducerId),
     /// The offsets of a group.
     Group(Arc<str>),
-    /// Batches that are of no transaction, in a Produce beside some that are.
+    /// The non-transactional batches of a Produce that also has transactional ones.
     OtherBatches,
 }
 
-/// What one request concerns.
+/// The ordering keys of one request.
 pub(crate) type Keys = SmallVec<[Key; 3]>;
 
-/// The turns that are taken on a connection: one for each key.
+/// The keys that are locked on a connection. At most one request holds each.
 #[derive(Debug)]
 pub struct Turns {
     taken: watch::Sender<BTreeSet<Key>>,
-    /// Cancelled when the connection is over.
+    /// Cancelled when the connection ends.
     over: CancellationToken,
 }
 
@@ -51,25 +50,25 @@ impl Default for Turns {
 }
 
 impl Turns {
-    /// Of a connection that is over when `over` is cancelled. Who waits then is not ordered: a turn
-    /// may take as long as a disk, and what would come behind it nobody answers any more.
+    /// For a connection that ends when `over` is cancelled. Requests that are still waiting then
+    /// are dropped: a turn can last as long as a disk write, and no response could be sent.
     pub fn of(over: CancellationToken) -> Self {
         let taken = watch::channel(BTreeSet::new()).0;
         Self { taken, over }
     }
 
-    /// Waits until no turn is taken.
+    /// Waits until no key is locked.
     ///
     /// # Errors
-    /// If the connection is over before.
+    /// If the connection ends first.
     pub(crate) async fn none(&self) -> Result<(), CloseReason> {
         self.until(BTreeSet::is_empty).await
     }
 
-    /// Waits until no turn is taken for what `keys` says.
+    /// Waits until none of `keys` is locked.
     ///
     /// # Errors
-    /// If the connection is over before.
+    /// If the connection ends first.
     pub(crate) async fn free(&self, keys: impl FnOnce() -> Keys) -> Result<(), CloseReason> {
         if self.taken.borrow().is_empty() {
             return Ok(());
@@ -88,7 +87,7 @@ impl Turns {
             biased;
             () = self.over.cancelled() => Err(CloseReason::Over),
             reached = taken.wait_for(|taken| is_reached(taken)) => {
-                // The sender is here.
+                // `self` owns the sender, so the channel cannot close.
                 debug_assert!(reached.is_ok(), "closed");
                 Ok(())
             }
@@ -96,7 +95,7 @@ impl Turns {
     }
 }
 
-/// A turn. Whatever comes behind it and concerns the same waits until this is dropped.
+/// A lock on ordering keys. Later requests with any of them wait until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Turn {
     connection: Arc<ConnectionContext>,
@@ -104,7 +103,7 @@ pub(crate) struct Turn {
 }
 
 impl Turn {
-    /// Takes a turn that is free.
+    /// Locks `keys`, which must be free.
     pub(crate) fn take(connection: &Arc<ConnectionContext>, keys: Keys) -> Self {
         connection.turns.taken.send_modify(|taken| {
             for key in &keys {
@@ -118,10 +117,10 @@ impl Turn {
         }
     }
 
-    /// Waits until it is free, and takes it.
+    /// Waits until `keys` are free, and locks them.
     ///
     /// # Errors
-    /// If the connection is over before.
+    /// If the connection ends first.
     pub(crate) async fn next(
         connection: &Arc<ConnectionContext>,
         keys: Keys,
@@ -130,8 +129,8 @@ impl Turn {
         Ok(Self::take(connection, keys))
     }
 
-    /// Keeps the turn until the request is settled, which it is whether or not anybody waits for
-    /// the answer. `admitted` is what counts its bytes.
+    /// Holds the turn and the request's memory share (`admitted`) until the response is ready. The
+    /// second stage runs in its own task, so it completes even if the client disconnects.
     pub(crate) fn keep(
         self,
         runtime: &dyn Runtime,
@@ -146,7 +145,7 @@ impl Turn {
         let task = async move {
             let answer = AssertUnwindSafe(answer).catch_unwind().await;
             drop((self, admitted));
-            // Its connection may be gone.
+            // The connection may have closed.
             settled.send(answer).unwrap_or_default();
         };
         drop(runtime.spawn("settle", Box::pin(task)));
@@ -154,7 +153,7 @@ impl Turn {
             match answered.await {
                 Ok(Ok(answer)) => answer,
                 Ok(Err(panic)) => resume_unwind(panic),
-                // The process ends.
+                // The task was dropped: the process is shutting down.
                 Err(_) => std::future::pending().await,
             }
         }))

@@ -1,4 +1,4 @@
-//! What the principal of one request may do.
+//! ACL checks for the principal of one request.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use coordinator::machine::acl::{Acls, CLUSTER, Client, Operation, Resource};
 use super::{LOG_LINES, Security};
 use crate::protocol::api::ConnectionContext;
 
-/// The rights of a request. The default allows everything.
+/// The permissions of a request. The default allows everything.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Access(Option<Restricted>);
 
@@ -17,14 +17,14 @@ struct Restricted {
     security: Arc<Security>,
     acls: Arc<Acls>,
     allows_unlisted: bool,
-    /// `None` may do nothing.
+    /// `None` if the client has not authenticated, which denies everything.
     principal: Option<Arc<str>>,
     peer: Option<SocketAddr>,
 }
 
 impl Security {
     pub(crate) fn access(self: &Arc<Self>, connection: &ConnectionContext) -> Access {
-        // Connection 0 is the broker itself, or one that has authorized what it forwards.
+        // Connection 0 is the broker itself, or another broker forwarding an authorized request.
         let Some(authorizer) = (self.config.authorizer.as_ref()).filter(|_| connection.id != 0)
         else {
             return Access(None);
@@ -67,14 +67,14 @@ impl Access {
         self.0.is_some()
     }
 
-    /// Decides without a trace: for filters, and for the first of two alternatives.
+    /// Checks without logging or counting a denial: for filters, and the first of two alternatives.
     pub(crate) fn has(&self, operation: Operation, resource: Resource, name: &str) -> bool {
         let Some(it) = &self.0 else { return true };
         let decide = |client| it.acls.decide(client, operation, (resource, name));
         (it.client()).is_some_and(|client| decide(client).unwrap_or(it.allows_unlisted))
     }
 
-    /// Decides, and logs and counts a denial.
+    /// Checks a permission, and logs and counts a denial.
     pub(crate) fn may(&self, operation: Operation, resource: Resource, name: &str) -> bool {
         let is_allowed = self.has(operation, resource, name);
         if let (false, Some(it)) = (is_allowed, &self.0) {
@@ -100,7 +100,7 @@ impl Access {
         self.can_create(topic) || self.may(Operation::Create, Resource::Topic, topic)
     }
 
-    /// Whether it may write markers and manage mirror topics.
+    /// Whether the principal may write markers and manage mirror topics.
     pub(crate) fn may_administer(&self) -> bool {
         self.has_on_cluster(Operation::ClusterAction) || self.may_on_cluster(Operation::Alter)
     }
@@ -113,7 +113,7 @@ impl Access {
             || (it.client()).is_some_and(|client| it.acls.allow_some(client, write, topic))
     }
 
-    /// Those of the operations in a bit field that are allowed.
+    /// Clears the denied operations from an authorized-operations bit field.
     pub(crate) fn operations(&self, bits: i32, resource: Resource, name: &str) -> i32 {
         let is_hidden = resource == Resource::Cluster && !self.has_on_cluster(Operation::Describe);
         let denied = Operation::ALL.iter();

@@ -1,5 +1,5 @@
-//! Who is on a connection, and what they may do. The layers `authenticate` and `authorize` enforce
-//! it.
+//! Tracks each connection's principal and its permissions. The `authenticate` and `authorize`
+//! layers enforce them.
 
 mod access;
 mod session;
@@ -21,19 +21,19 @@ use crate::protocol::api::ConnectionContext;
 
 /// The principal of a client without an identity.
 pub(crate) const ANONYMOUS: &str = "User:ANONYMOUS";
-/// Log lines in ten seconds, for failed sign-ins and for denials each.
+/// Log lines allowed per ten seconds, separately for authentication failures and ACL denials.
 const LOG_LINES: u64 = 100;
 
 /// The security state of a broker.
 #[derive(Debug)]
 pub(crate) struct Security {
     pub(crate) config: SecurityConfig,
-    /// Of the admin port.
+    /// The token files of the admin API.
     pub(crate) tokens: Option<TokenFiles>,
     pub(crate) node: ClusterNode,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) metrics: SecurityMetrics,
-    /// By connection id; only of listeners with TLS or SASL.
+    /// Sessions by connection ID, only for listeners with TLS or SASL.
     sessions: RwLock<BTreeMap<u64, Arc<Mutex<Session>>>>,
     anonymous: Arc<str>,
     failures: LogLimit,
@@ -93,7 +93,7 @@ impl Security {
         }
     }
 
-    /// Counts and logs a failed sign-in. `user` is the name that was claimed, if any.
+    /// Counts and logs a failed authentication. `user` is the claimed name, or empty.
     pub(crate) fn failed(
         &self,
         peer: Option<SocketAddr>,

@@ -9,14 +9,14 @@ use kafka_protocol::messages::ApiKey;
 use crate::config::security::Mechanism;
 use crate::protocol::sasl::{Exchange, Step, Users};
 
-/// The least time between two re-authentications.
+/// Minimum interval between two re-authentications.
 const REAUTHENTICATION_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(crate) struct Session {
     principal: Option<Arc<str>>,
     mechanism: Option<Mechanism>,
-    /// On the monotonic clock, as is the next.
+    /// On the monotonic clock, like `renewable_from`.
     expires: Option<Duration>,
     renewable_from: Duration,
     phase: Phase,
@@ -30,13 +30,13 @@ enum Phase {
     Failed,
 }
 
-/// What becomes of a request.
+/// How the session's state routes a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Admission {
     Pass,
-    /// It belongs to the exchange.
+    /// The request is part of the SASL exchange.
     Sasl,
-    /// Why the connection is closed.
+    /// The connection is closed, for this reason.
     Close(&'static str),
 }
 
@@ -74,15 +74,15 @@ impl Session {
         }
     }
 
-    /// Begins an exchange with the mechanism that was asked for; `None` if it is not offered.
+    /// Begins an exchange with the requested mechanism. `None` (not enabled) fails the session.
     pub(crate) fn begin(&mut self, mechanism: Option<Mechanism>, decoy: Option<Arc<Credential>>) {
         self.phase = mechanism.map_or(Phase::Failed, |it| {
             Phase::Exchanging(it, Exchange::new(it.scram).with_decoy(decoy))
         });
     }
 
-    /// Takes a token; `None` outside an exchange. Re-authentication must change neither the
-    /// principal nor the mechanism.
+    /// Processes a client token; returns `None` outside an exchange. Re-authentication must change
+    /// neither the principal nor the mechanism.
     pub(crate) fn step(
         &mut self,
         (token, nonce): (&[u8], &str),

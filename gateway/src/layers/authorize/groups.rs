@@ -106,8 +106,8 @@ pub(super) fn delete(c: &Check<'_>, request: &mut kp::DeleteGroupsRequest) -> Ru
     )
 }
 
-/// Hides the offsets of denied topics: by omission if all were asked for, and otherwise by an
-/// error.
+/// Hides the offsets of denied topics: omits them if the request was for all topics, and otherwise
+/// returns `TOPIC_AUTHORIZATION_FAILED (29)`.
 macro_rules! hide {
     ($access:ident, $topics:expr, $is_all:expr) => {
         if $is_all {

@@ -36,8 +36,8 @@ fn rule(c: &Check<'_>, request: &mut Api) -> Result<Ruling, ResponseError> {
     let txn = |id: &str| c.need(Write, TransactionalId, id).map(|()| Ruling::Pass);
     Ok(match request {
         Api::ApiVersions(_) | Api::SaslHandshake(_) | Api::SaslAuthenticate(_) => Ruling::Pass,
-        // Their handlers ask `Access`, because a fetch session, auto-creation, paging or the rule
-        // without an authorizer is involved.
+        // Their handlers check `Access` themselves, because of fetch sessions, topic auto-creation,
+        // paging, or the host check that applies without an authorizer.
         Api::Fetch(_)
         | Api::Metadata(_)
         | Api::DescribeTopicPartitions(_)
@@ -98,7 +98,7 @@ fn rule(c: &Check<'_>, request: &mut Api) -> Result<Ruling, ResponseError> {
     })
 }
 
-/// See the module.
+/// Applies the ACLs to requests; `None` disables it.
 #[derive(Debug, Clone)]
 pub(crate) struct AuthorizeLayer(pub(crate) Option<Arc<Broker>>);
 

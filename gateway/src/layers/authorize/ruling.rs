@@ -1,5 +1,5 @@
-//! What the rules are written with. The messages of different APIs share field names but no trait,
-//! so most of it is macros.
+//! Helpers for the authorization rules. Most are macros, because the messages of different APIs
+//! share field names but no trait.
 
 use coordinator::machine::acl::{CLUSTER, Operation, Resource};
 use kafka_protocol::error::ResponseError;
@@ -13,17 +13,17 @@ use crate::security::Access;
 
 pub(super) type Amend = Box<dyn FnOnce(ApiResponse) -> ApiResponse + Send>;
 
-/// What becomes of a request.
+/// The authorization decision for a request.
 pub(super) enum Ruling {
     Pass,
-    /// It is served, and its response is changed.
+    /// The handler runs, and this function then edits its response.
     Amend(Amend),
-    /// It is not served.
+    /// The handler is skipped, and this response is sent.
     Respond(ApiResponse),
 }
 
 impl Ruling {
-    /// Changes the handler's response first, if there is one.
+    /// Applies `first` to the handler's response before any other edit, if the handler runs.
     pub(super) fn after(self, first: Amend) -> Self {
         match self {
             Self::Pass => Self::Amend(first),
@@ -33,7 +33,7 @@ impl Ruling {
     }
 }
 
-/// What a rule knows besides the request.
+/// The context in which a rule checks a request.
 pub(super) struct Check<'a> {
     pub(super) broker: &'a Broker,
     pub(super) access: Access,
@@ -66,14 +66,14 @@ impl Check<'_> {
         }
     }
 
-    /// The configs that make a topic a mirror need the right to import.
+    /// Setting a mirror config requires the same permission as importing records.
     pub(super) fn need_to_set<'a>(&self, mut names: impl Iterator<Item = &'a StrBytes>) -> Allowed {
         let is_allowed = !names.any(|name| is_mirror_config(name)) || self.access.may_administer();
         (is_allowed.then_some(())).ok_or(ResponseError::ClusterAuthorizationFailed)
     }
 }
 
-/// Takes out the items that are not allowed, each with its error code.
+/// Removes the denied items, and returns each with its error code.
 pub(super) fn take_denied<T>(items: &mut Vec<T>, judge: impl Fn(&T) -> Allowed) -> Vec<(T, i16)> {
     let mut codes = Vec::new();
     let is_denied = |item: &mut T| judge(item).map_err(|it| codes.push(it.code())).is_err();
@@ -102,7 +102,8 @@ macro_rules! respond {
     };
 }
 
-/// Judges each item of a request. A denied one gets an entry in a list of the response.
+/// Authorizes each item of a request. Denied items are removed from it and get an error entry in
+/// the response. If all are denied, the handler is skipped.
 macro_rules! sift {
     ($items:expr, |$item:ident| $judge:expr, $api:ident . $list:ident,
      |$result:ident, $code:ident| $fill:expr) => {{
@@ -125,7 +126,7 @@ macro_rules! sift {
     }};
 }
 
-/// Gives each of some partitions an entry with an error code.
+/// Adds a response entry with an error code for each of the given partitions.
 macro_rules! partitions {
     ($list:expr, $field:ident = $indexes:expr, $code:expr) => {
         for index in $indexes {
@@ -168,7 +169,7 @@ macro_rules! alter_configs {
     }};
 }
 
-/// An API that needs an operation on the cluster, and has an error code at its top.
+/// The rule for an API that requires a cluster operation and has a top-level error code.
 macro_rules! on_cluster {
     ($check:ident, $operation:ident, $api:ident) => {
         match $check.need_on_cluster(coordinator::machine::acl::Operation::$operation) {

@@ -13,7 +13,7 @@ use crate::partition::validate::{Peek, peek};
 
 const DENIED: ResponseError = ResponseError::TopicAuthorizationFailed;
 
-/// An unknown id is not passed on: its topic could appear before the handler looks.
+/// An unknown ID is rejected here: its topic could appear before the handler runs, unauthorized.
 fn name_of(c: &Check<'_>, id: Uuid) -> Result<TopicName, ResponseError> {
     let topic = c.broker.topic_by_id(id);
     let name = topic.map(|it| it.name.clone().into());

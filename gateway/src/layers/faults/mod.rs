@@ -31,7 +31,7 @@ const RULES_MAX: usize = 1000;
 #[derive(Debug)]
 pub(crate) struct Injector {
     broker: Arc<Broker>,
-    /// Numbers the faults of every kind.
+    /// Allocates fault IDs, which request faults and marker holds share.
     holds: Arc<Holds>,
     rules: Mutex<Vec<Rule>>,
     /// When each simulated coordinator move ends, on the monotonic clock.
@@ -119,7 +119,7 @@ impl Injector {
         Some(rule.effect)
     }
 
-    /// Raises the epoch as a new producer with this id would.
+    /// Bumps the producer epoch, as a new producer with this transactional ID would.
     async fn fence(&self, id: &str) -> Result<(), TxnError> {
         let txns = self.broker.txns();
         let request = InitProducerId {
@@ -180,7 +180,7 @@ impl Injector {
     }
 }
 
-/// See the module.
+/// Injects faults into requests; `None` disables it.
 #[derive(Debug, Clone)]
 pub(crate) struct FaultLayer(pub(crate) Option<Arc<Injector>>);
 
@@ -214,7 +214,7 @@ where
     }
 
     fn call(&mut self, request: DecodedRequest) -> Self::Future {
-        // Without ApiVersions no client gets far enough to meet the fault that is being tested.
+        // ApiVersions is exempt: without it, no client would reach the fault under test.
         if let Some(injector) = &self.injector
             && !matches!(request.request, ApiRequest::ApiVersions(_))
             && let subject = Subject::of(&injector.broker, &request)

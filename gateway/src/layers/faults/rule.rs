@@ -1,4 +1,4 @@
-//! A checked fault rule, and when it fires. Decisions depend only on the seed and the match count.
+//! Validates fault rules and decides when they fire, using only the seed and the match count.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What a request is about, for matching it against fault rules.
+//! The attributes of a request that fault rules match on.
 
 use kafka_protocol::messages::{ApiKey, TopicName};
 use kafka_protocol::protocol::StrBytes;
@@ -29,7 +29,7 @@ pub(super) const COORDINATED: &[ApiKey] = &[
     ApiKey::JoinGroup,
 ];
 
-/// What a request is sent to a coordinator for.
+/// The transactional ID or group ID that selects a request's coordinator.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Coordinated {
     Transaction(String),

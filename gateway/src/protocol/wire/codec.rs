@@ -1,4 +1,4 @@
-//! Requests from bytes and responses to bytes, for every row of the handler list.
+//! Decodes requests and encodes responses, for every API in the API table.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages as kp;
@@ -13,28 +13,27 @@ use super::{fetch, guard, schema};
 use crate::api_list;
 use crate::protocol::api::{ApiRequest, ApiResponse, CloseReason};
 
-/// A response that cannot be encoded: a defect of ours, such as a field that the version does
-/// not have.
+/// A response cannot be encoded. This is a broker bug, such as a field that the version lacks.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("failed to encode response for API key {key} version {version}: {why}")]
 pub struct EncodeError {
-    /// Api key.
+    /// API key.
     pub key: i16,
-    /// Version.
+    /// Response version.
     pub version: i16,
-    /// What the encoder said.
+    /// The encoder's error message.
     pub why: String,
 }
 
-/// A response as it goes to the socket: the 4-byte length, the header, the body.
+/// An encoded response: the 4-byte length, the header and the body.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct EncodedReply {
-    /// The pieces in order.
+    /// The segments, in the order in which they are sent.
     pub segments: SmallVec<[Segment; 4]>,
 }
 
 impl EncodedReply {
-    /// Bytes of all segments.
+    /// Total size in bytes.
     pub fn len(&self) -> usize {
         self.segments.iter().map(Segment::len).sum()
     }
@@ -45,11 +44,11 @@ impl EncodedReply {
     }
 }
 
-/// What can be the body of a response.
+/// A response body that can be encoded.
 trait Reply {
     fn encode(&self, version: i16, correlation_id: i32) -> anyhow::Result<EncodedReply>;
 
-    /// Bytes of the body.
+    /// Size of the encoded body in bytes.
     fn body_len(&self, version: i16) -> anyhow::Result<usize>;
 }
 
@@ -101,12 +100,12 @@ macro_rules! define_codec {
        $notes:literal;)*) => {
         /// Decodes the body of a request; its strings and records point into `body`.
         ///
-        /// The frame guard comes first: nothing that it refuses reaches the decoder. Bytes left
-        /// over after the body are ignored, as Kafka does.
+        /// The body reaches the decoder only after schema validation (`INV-W1`). Trailing bytes are
+        /// ignored, as in Kafka.
         ///
         /// # Errors
-        /// [`CloseReason::UnsupportedKey`] and [`CloseReason::UnsupportedVersion`] outside the
-        /// handler list, [`CloseReason::Malformed`] for bytes that are not such a request.
+        /// [`CloseReason::UnsupportedKey`] or [`CloseReason::UnsupportedVersion`] if the API table
+        /// has no such key or version, [`CloseReason::Malformed`] if the body is invalid.
         pub fn decode(key: i16, version: i16, body: Bytes) -> Result<ApiRequest, CloseReason> {
             let offered = match key {
                 $($key => ($versions).contains(&version),)*
@@ -126,7 +125,7 @@ macro_rules! define_codec {
             }
         }
 
-        /// Bytes of the body of a response; 0 if it does not fit `version`, which [`encode`] says.
+        /// Size of the encoded body in bytes, or 0 if [`encode`] would fail for `version`.
         pub fn body_len(response: &ApiResponse, version: i16) -> usize {
             let len = match response {
                 $(ApiResponse::$name(body) => <$response as Reply>::body_len(body, version),)*
@@ -134,11 +133,10 @@ macro_rules! define_codec {
             len.unwrap_or(0)
         }
 
-        /// Encodes a response with its length and header in front. ApiVersions always has header
-        /// v0, whatever its version.
+        /// Encodes a response with its length prefix and header. ApiVersions always uses header v0.
         ///
         /// # Errors
-        /// [`EncodeError`] if the response does not fit `version`.
+        /// [`EncodeError`] if the response cannot be represented in `version`.
         pub fn encode(
             response: &ApiResponse,
             version: i16,

@@ -1,4 +1,4 @@
-//! The Fetch response: stored bytes are sent as they are, by reference.
+//! Encodes Fetch responses. Stored batches are sent unchanged, and large ones are not copied.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::error::ResponseError;
@@ -12,15 +12,15 @@ use crate::protocol::answer_budget::AnswerRoom;
 /// A Fetch response before encoding.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct FetchReply {
-    /// Top-level error code (70, 71, 106 of sessions), or 0.
+    /// Top-level error code, such as `FETCH_SESSION_ID_NOT_FOUND (70)`, or 0.
     pub error_code: i16,
     /// Session id, 0 for none.
     pub session_id: i32,
-    /// Topics, in the order in which they are answered.
+    /// Topics, in response order.
     pub topics: Vec<FetchTopicReply>,
     /// Leaders named by `current_leader` (v16+): broker id, host, port.
     pub node_endpoints: Vec<(i32, StrBytes, i32)>,
-    /// What the records hold of the budget for answers.
+    /// The response's share of the response memory budget.
     pub room: AnswerRoom,
 }
 
@@ -46,11 +46,12 @@ pub struct FetchPartitionReply {
     pub high_watermark: i64,
     /// Last stable offset, -1 on error.
     pub last_stable_offset: i64,
-    /// First offset, -1 on error.
+    /// Log start offset, -1 on error.
     pub log_start_offset: i64,
     /// Diverging epoch and its end offset (v12+).
     pub diverging_epoch: Option<(i32, i64)>,
-    /// Current leader id and epoch (v12+), on error 6 or 74.
+    /// Current leader id and epoch (v12+), with `NOT_LEADER_OR_FOLLOWER (6)` or
+    /// `FENCED_LEADER_EPOCH (74)`.
     pub current_leader: Option<(i32, i32)>,
     /// Aborted transactions, producer id and first offset: `None` for read_uncommitted, a list
     /// otherwise, empty when there are none.
@@ -75,8 +76,8 @@ impl FetchPartitionReply {
     }
 }
 
-/// Batches of at least so many bytes are sent by reference; smaller ones are copied, because an
-/// entry of a vectored write costs about as much as copying that much.
+/// Batches of at least this size are sent by reference. Smaller ones are copied, because an entry
+/// in a vectored write costs about as much as copying this many bytes.
 const REFERENCE_MIN: usize = 4096;
 /// First version with compact lengths and tagged fields.
 const FLEXIBLE_FROM: i16 = 12;
@@ -89,8 +90,8 @@ const FIXED_MAX: usize = 96;
 /// Upper bound of one aborted transaction.
 const ABORTED_MAX: usize = 17;
 
-/// Encodes a Fetch response of versions 4 to 18: length, header and body. Large batches are in
-/// the result by reference, as all that is in files; everything between is in one buffer.
+/// Encodes a Fetch response of versions 4 to 18: length, header and body. The result refers to
+/// large batches and file ranges; everything else is copied into one buffer.
 ///
 /// # Errors
 /// If a length does not fit its field.
@@ -113,7 +114,7 @@ pub(super) fn encode(
     encoder.finish()
 }
 
-/// What the buffer must hold at most, so that it never grows.
+/// An upper bound on the buffer's size, so that it is never reallocated.
 fn copied_len_max(reply: &FetchReply) -> usize {
     let endpoint = |(_, host, _): &(i32, StrBytes, i32)| FIXED_MAX + host.len();
     let mut len = FIXED_MAX + reply.node_endpoints.iter().map(endpoint).sum::<usize>();
@@ -134,7 +135,7 @@ struct Encoder {
     version: i16,
     flexible: bool,
     buffer: BytesMut,
-    /// Bytes that go out between two parts of the buffer, with the position of the cut.
+    /// Segments sent by reference, each with the buffer position at which it is inserted.
     references: SmallVec<[(usize, Segment); 4]>,
     referenced_len: usize,
 }
@@ -243,7 +244,7 @@ impl Encoder {
         Ok(())
     }
 
-    /// Tag 0 `diverging_epoch`, tag 1 `current_leader`; their defaults are left out.
+    /// Writes tag 0 `diverging_epoch` and tag 1 `current_leader`, omitting default values.
     fn partition_tags(&mut self, partition: &FetchPartitionReply) {
         let diverging = partition.diverging_epoch.filter(|tag| *tag != (-1, -1));
         let leader = partition.current_leader.filter(|tag| *tag != (-1, -1));
@@ -263,7 +264,7 @@ impl Encoder {
         }
     }
 
-    /// Tag 0 of the response. Its size stands before it, so it is computed first.
+    /// Writes tag 0 of the response. Its size precedes its content, so it is computed first.
     fn node_endpoints(&mut self, endpoints: &[(i32, StrBytes, i32)]) -> anyhow::Result<()> {
         let mut size = varint_len(compact(endpoints.len())?);
         for (_, host, _) in endpoints {
@@ -318,7 +319,7 @@ impl Encoder {
     }
 }
 
-/// The number that stands for a compact length.
+/// The compact encoding of a length, in which 0 is reserved for null.
 fn compact(len: usize) -> anyhow::Result<u32> {
     Ok(u32::try_from(len + 1)?)
 }

@@ -1,38 +1,39 @@
-//! The frame guard: one walk over a request before the decoder sees it.
+//! The frame guard: validates a request against its schema before it is decoded (`INV-W1`).
 //!
-//! The decoder reserves memory for any count that the bytes claim and aborts the process when
-//! that fails. What the guard lets pass decodes without error, and no single allocation of the
-//! decoder is larger than 128 times the frame. The walk allocates nothing.
+//! The decoder allocates for any array length that a frame declares, and aborts the process if that
+//! fails. A frame that passes validation decodes without error, and no single allocation of the
+//! decoder exceeds 128 times its size. Validation allocates only if a frame has more than two
+//! lengths below -1.
 //!
-//! Kafka decides what is refused: its own decoder closes the connection in each of these cases,
-//! except that it replaces bad UTF-8 in strings where the guard refuses it, and does not check
-//! that a known tagged field fills its declared size.
+//! The rules follow Kafka's decoder, which closes the connection on malformed frames too. The guard
+//! is stricter: Kafka replaces invalid UTF-8 in strings, and does not check that a known tagged
+//! field fills its declared size. The guard also caps element, tag and negative length counts.
 
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
 use super::schema::{Field, Kind, Message, Struct};
 
-/// Unknown tagged fields that one frame may carry; each becomes a map entry.
+/// Maximum number of unknown tagged fields in a frame; each becomes a map entry.
 const UNKNOWN_TAGS_MAX: u32 = 64;
-/// Lengths below -1 in one frame that are read as null.
+/// Maximum number of lengths below -1 in a frame; each is read as null.
 const NEGATIVE_LENGTHS_MAX: usize = 64;
-/// Longest string, as Kafka's decoder has it for both forms.
+/// Kafka's maximum string length, for both the classic and the compact encoding.
 const STRING_MAX: usize = i16::MAX as usize;
 
-/// Why a frame is refused.
+/// Why a frame is rejected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum GuardError {
     /// Fewer bytes than the fields need, or a length beyond the end.
     #[error("a field extends past the end of the request")]
     Truncated,
-    /// More elements claimed than the bytes left can hold.
+    /// An array declares more elements than the remaining bytes can hold.
     #[error("array length {0} is too large for the size of the request")]
     Count(u32),
-    /// More elements in all than a request may have.
+    /// The arrays together exceed the request's element limit.
     #[error("more than {0} array elements")]
     Elements(usize),
-    /// A field is null that must not be.
+    /// A non-nullable field is null.
     #[error("null where a value is required")]
     Null,
     /// A string is longer than 32,767 bytes.
@@ -41,7 +42,7 @@ pub enum GuardError {
     /// A string is not UTF-8.
     #[error("string is not valid UTF-8")]
     Text,
-    /// The byte in front of a struct that may be null is neither negative nor 1.
+    /// The presence byte of a nullable struct is neither negative nor 1.
     #[error("invalid presence marker {0} before a nullable struct")]
     StructMarker(i8),
     /// A varint has more than five bytes.
@@ -61,15 +62,15 @@ pub enum GuardError {
     NegativeLengths,
 }
 
-/// What the guard found in a frame that it lets pass.
+/// The result of validating a well-formed frame.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Accepted {
-    /// Bytes that the fields take; what follows is ignored.
+    /// Length of the fields. Trailing bytes are ignored.
     pub(super) consumed: usize,
     negative_lengths: SmallVec<[NegativeLength; 2]>,
 }
 
-/// Where a length below -1 stands. Kafka reads it as null, the decoder refuses it.
+/// The position of a length below -1. Kafka reads it as null, but the decoder rejects it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct NegativeLength {
     at: usize,
@@ -95,7 +96,7 @@ impl Accepted {
     }
 }
 
-/// Walks the body of a request of `version`.
+/// Validates the body of a request of `version`.
 pub(super) fn check_body(
     message: &Message,
     version: i16,
@@ -118,7 +119,7 @@ pub(super) fn check_body(
     })
 }
 
-/// Walks tagged fields of which none is known, as in a request header. Returns their length.
+/// Validates tagged fields that are all unknown, as in a request header. Returns their length.
 pub(super) fn check_unknown_tags(bytes: &[u8]) -> Result<usize, GuardError> {
     let mut walk = Walk {
         bytes,
@@ -209,7 +210,7 @@ impl<'a> Walk<'a> {
             Kind::MaybeStruct(of) => match i8::from_be_bytes(self.array()?) {
                 ..=-1 => Ok(()),
                 1 => self.fields(of),
-                // Kafka would read a struct here, the decoder none: they must not disagree.
+                // Kafka would read a struct here and the decoder would not, so reject the frame.
                 marker => Err(GuardError::StructMarker(marker)),
             },
         }
@@ -238,7 +239,7 @@ impl<'a> Walk<'a> {
             .map_err(|_| GuardError::Text)
     }
 
-    /// The length of bytes or an array: 32 bits or compact; `None` is null.
+    /// Reads the 32-bit or compact length of a bytes field or an array; `None` is null.
     fn wide_length(&mut self, nullable: bool) -> Result<Option<u32>, GuardError> {
         let length = if self.flexible {
             self.varint()?.checked_sub(1)
@@ -323,7 +324,7 @@ fn null(allowed: bool) -> Result<(), GuardError> {
     }
 }
 
-/// Lossless: every target that is built for has pointers of at least 32 bits.
+/// Lossless: every supported target has pointers of at least 32 bits.
 fn to_usize(value: u32) -> usize {
     usize::try_from(value).unwrap_or(usize::MAX)
 }

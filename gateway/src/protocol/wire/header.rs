@@ -1,4 +1,4 @@
-//! Request headers: the eight bytes that every request starts with, and the whole header.
+//! Parses request headers: the fixed first eight bytes, or the whole header.
 
 use bytes::{Buf, Bytes};
 use kafka_protocol::protocol::StrBytes;
@@ -19,9 +19,9 @@ const PRODUCE: i16 = 0;
 /// The fixed part of every request header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Peek {
-    /// Api key.
+    /// API key.
     pub key: i16,
-    /// Version, as asked for.
+    /// Requested version.
     pub version: i16,
     /// Echoed in the response.
     pub correlation_id: i32,
@@ -37,8 +37,8 @@ pub fn peek(frame: &[u8]) -> Option<Peek> {
     })
 }
 
-/// Bytes that a frame of `key` may have, its 4-byte length not counted. Known before the body is
-/// buffered.
+/// Maximum frame size for API `key`, excluding the 4-byte length. It needs only the key, so it can
+/// be checked before the body is buffered.
 pub fn frame_limit(key: i16) -> usize {
     if key == PRODUCE {
         PRODUCE_FRAME_MAX
@@ -50,9 +50,9 @@ pub fn frame_limit(key: i16) -> usize {
 /// A decoded request header.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Header {
-    /// Api key; it is offered.
+    /// API key, known to be supported.
     pub key: i16,
-    /// Version, as asked for; not checked.
+    /// Requested version, not yet checked.
     pub version: i16,
     /// Echoed in the response.
     pub correlation_id: i32,
@@ -60,12 +60,12 @@ pub struct Header {
     pub client_id: Option<StrBytes>,
 }
 
-/// Splits a frame (without its length) into header and body.
+/// Splits a frame (without its length) into header and body. The version gate checks the version
+/// instead, because ApiVersions gets a response in any version.
 ///
 /// # Errors
-/// [`CloseReason::UnsupportedKey`] for a key that is not offered, [`CloseReason::Malformed`] for
-/// a header that does not fit. The version is left to the version gate, because ApiVersions is
-/// answered in any version.
+/// [`CloseReason::UnsupportedKey`] for an unsupported key, [`CloseReason::Malformed`] for a
+/// truncated or invalid header.
 pub fn decode(frame: &Bytes) -> Result<(Header, Bytes), CloseReason> {
     let fixed = peek(frame).ok_or_else(|| malformed(GuardError::Truncated))?;
     let schema = schema::message(fixed.key).ok_or(CloseReason::UnsupportedKey(fixed.key))?;

@@ -1,9 +1,9 @@
-//! The wire: everything that touches bytes of the protocol.
+//! Parsing and encoding of the Kafka wire protocol.
 //!
-//! A frame is judged in three steps, none of which trusts the one before: [`header::peek`] reads
-//! the eight bytes that decide how much may be buffered, [`guard`] walks the whole frame against
-//! a static schema, and only then [`codec`] hands it to the decoder of `kafka-protocol`, which
-//! would reserve memory for whatever count the bytes claim.
+//! A frame is validated in three independent steps. [`header::peek`] reads the first eight bytes,
+//! which determine how much may be buffered. [`guard`] validates the whole frame against a static
+//! schema. Only then does [`codec`] pass it to the `kafka-protocol` decoder, which would allocate
+//! memory for any array length that the frame declares (`INV-W1`).
 
 pub mod codec;
 #[cfg(test)]

@@ -1,8 +1,8 @@
-//! Static schemas of the requests that are offered, for the frame guard.
+//! Static schemas of the supported requests, for the frame guard.
 //!
-//! They restate what the decoder of `kafka-protocol` reads, field by field, and add what it does
-//! not check: where null is allowed (Kafka's `nullableVersions`). Property tests hold the two
-//! together for every key and version.
+//! They restate what the `kafka-protocol` decoder reads, field by field, and add what it does not
+//! check: where null is allowed (Kafka's `nullableVersions`). Property tests check that schemas and
+//! decoder agree for every key and version.
 
 mod admin;
 mod groups;
@@ -12,7 +12,7 @@ mod txns;
 /// The wire shape of a field.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Kind {
-    /// So many bytes.
+    /// A fixed number of bytes.
     Fixed(usize),
     /// `STRING` or `COMPACT_STRING`.
     String,
@@ -22,12 +22,12 @@ pub(super) enum Kind {
     Array(&'static Kind),
     /// A struct; in flexible versions its tagged fields follow.
     Struct(&'static Struct),
-    /// A byte that tells whether a struct follows: 1, or below 0 for null.
+    /// A nullable struct: a presence byte, which is negative for null or 1 before the struct.
     MaybeStruct(&'static Struct),
 }
 
 impl Kind {
-    /// Fewest bytes that a value can take: what bounds a claimed count.
+    /// Minimum encoded size of a value, which bounds the length that an array may declare.
     pub(super) fn min_size(self, version: i16, flexible: bool) -> usize {
         match self {
             Self::Fixed(len) => len,
@@ -116,14 +116,14 @@ pub(super) struct Struct {
 pub(super) struct Message {
     /// First version with compact lengths, tagged fields and request header v2.
     pub(super) flexible_from: i16,
-    /// Most array elements in one frame, all arrays together.
+    /// Maximum number of array elements in one frame, summed over all arrays.
     pub(super) element_limit: usize,
     pub(super) body: Struct,
 }
 
-/// Elements that a frame may hold.
+/// Default limit on the array elements in a frame.
 const ELEMENTS: usize = 65_536;
-/// Elements that a Produce or Fetch may hold: one for each partition of a large cluster.
+/// The limit for Produce and Fetch, which may name every partition of a large cluster.
 const ELEMENTS_DATA: usize = 262_144;
 
 const BOOLEAN: Kind = Kind::Fixed(1);
@@ -135,7 +135,7 @@ const UUID: Kind = Kind::Fixed(16);
 const STRING: Kind = Kind::String;
 const BYTES: Kind = Kind::Bytes;
 
-/// The schema of api key `key`, if it is offered.
+/// The schema of API `key`, if it is supported.
 pub(super) fn message(key: i16) -> Option<&'static Message> {
     Some(match key {
         0 => &PRODUCE,

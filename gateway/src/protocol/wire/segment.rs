@@ -1,10 +1,10 @@
-//! Pieces of an answer, in the order in which they go out.
+//! Segments of an encoded response, which are sent from memory or directly from a file.
 
 use bytes::Bytes;
 use store_adapter::store::Passed;
 use store_adapter::volume::FileRange;
 
-/// A piece of an answer.
+/// A contiguous part of an encoded response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Segment {
     /// In memory.
@@ -14,7 +14,7 @@ pub enum Segment {
 }
 
 impl Segment {
-    /// Bytes of it.
+    /// Size in bytes.
     pub fn len(&self) -> usize {
         match self {
             Self::Bytes(bytes) => bytes.len(),
@@ -22,12 +22,12 @@ impl Segment {
         }
     }
 
-    /// Whether it has none.
+    /// Whether the size is 0.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// What is in memory.
+    /// The bytes, or `None` if they are in a file.
     pub fn bytes(&self) -> Option<&Bytes> {
         match self {
             Self::Bytes(bytes) => Some(bytes),

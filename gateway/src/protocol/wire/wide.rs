@@ -1,15 +1,15 @@
-//! Responses that can be large whatever their request was.
+//! A wrapper for responses that can be large even if their request is small.
 
 use std::ops::{Deref, DerefMut};
 
 use crate::protocol::answer_budget::AnswerRoom;
 
-/// A response with what it holds of the budget for answers.
+/// A response together with its share of the response memory budget.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Wide<T> {
     /// The response.
     pub body: T,
-    /// Kept until the response is written.
+    /// The share, held until the response is written.
     pub room: AnswerRoom,
 }
 

@@ -5,7 +5,7 @@ use super::{
     always, since, until,
 };
 
-/// The schema of api key `key`, if it is one of these.
+/// The schema of API `key`, if this file defines it.
 pub(super) fn message(key: i16) -> Option<&'static Message> {
     Some(match key {
         17 => &SASL_HANDSHAKE,
@@ -201,8 +201,8 @@ pub(super) const INCREMENTAL_CONFIG: Struct = of(&[
     always(STRING).nullable_from(0), // value
 ]);
 
-/// A topic with partition numbers: DescribeLogDirs, ElectLeaders, ListPartitionReassignments and
-/// DescribeProducers have it alike.
+/// A topic with partition numbers, shared by DescribeLogDirs, ElectLeaders,
+/// ListPartitionReassignments and DescribeProducers.
 pub(super) const INT32_TOPIC: Struct = of(&[
     always(STRING), // name
     always(Kind::Array(&INT32)),
@@ -310,7 +310,7 @@ const CURSOR: Struct = of(&[
     always(INT32),  // partition_index
 ]);
 
-/// Every array with the api key, the schema of its element, and what an element takes in memory.
+/// For every array: its API key, its element's schema, and the element's size in memory.
 #[cfg(test)]
 #[allow(clippy::too_many_lines, reason = "a table")]
 pub(super) fn elements() -> Vec<(i16, Kind, usize)> {

@@ -1,4 +1,4 @@
-//! Requests of groups.
+//! Request schemas of the group APIs.
 
 use super::{
     BOOLEAN, BYTES, ELEMENTS, ELEMENTS_DATA, INT32, Kind, Message, STRING, Struct, UUID, always,

@@ -1,4 +1,4 @@
-//! Requests about the offsets of groups.
+//! Request schemas of the APIs for committed offsets.
 
 use super::{
     BOOLEAN, ELEMENTS_DATA, INT32, INT64, Kind, Message, STRING, Struct, always, since, until,
@@ -50,7 +50,7 @@ pub(super) static OFFSET_FETCH: Message = Message {
         tags: &[],
     },
 };
-/// Of a request up to v7, and of a group from v8 on.
+/// A topic of the request up to v7, and of one of its groups from v8.
 pub(super) const OFFSET_FETCH_TOPIC: Struct = Struct {
     fields: &[
         always(STRING), // name

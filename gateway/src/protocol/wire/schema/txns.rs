@@ -1,11 +1,11 @@
-//! Requests of transactional ids.
+//! Request schemas of the transaction APIs.
 
 use super::{
     BOOLEAN, ELEMENTS, ELEMENTS_DATA, INT16, INT32, INT64, Kind, Message, STRING, Struct, always,
     since, until,
 };
 
-/// The schema of api key `key`, if it is one of these.
+/// The schema of API `key`, if it is a transaction API.
 pub(super) fn message(key: i16) -> Option<&'static Message> {
     Some(match key {
         22 => &INIT_PRODUCER_ID,
@@ -58,7 +58,7 @@ pub(super) const ADD_PARTITIONS_TRANSACTION: Struct = Struct {
     ],
     tags: &[],
 };
-/// Of a request up to v3, and of a transaction from v4 on.
+/// A topic of the request up to v3, and of one of its transactions from v4.
 pub(super) const ADD_PARTITIONS_TOPIC: Struct = Struct {
     fields: &[
         always(STRING), // name
