@@ -128,7 +128,7 @@ pub struct HoldView {
     pub transactional_id: Option<String>,
     /// When the hold began, in ms since the Unix epoch.
     pub since_ms: i64,
-    /// The number of marker writes that it has held.
+    /// Attempts held so far: marker writes, queue entries and offset decisions.
     pub orders: u64,
 }
 

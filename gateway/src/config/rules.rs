@@ -63,7 +63,7 @@ pub struct RetentionRules {
     /// `retention.ms`: a segment is deleted once its largest timestamp is older. -1: no limit.
     pub retention_ms: i64,
     /// `retention.bytes`: the oldest segment is deleted while the rest total at least this size.
-    /// -1: no limit.
+    /// There is no limit if it is -1.
     pub retention_bytes: i64,
     /// `segment.bytes`: the size at which a segment rolls.
     pub segment_bytes: i64,
