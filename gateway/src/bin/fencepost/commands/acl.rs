@@ -117,7 +117,7 @@ fn operation(name: &str) -> Result<Operation, &'static str> {
     found.ok_or("not an operation; see --help")
 }
 
-/// A host name would never match, and so deny nothing.
+/// Accepts `*` or an IP address. A host name never matches, so a deny ACL would have no effect.
 fn host(text: &str) -> Result<String, &'static str> {
     let is_valid = text == "*" || text.parse::<std::net::IpAddr>().is_ok();
     is_valid
@@ -198,7 +198,7 @@ impl Acl {
 }
 
 impl Resources {
-    /// Each as an ACL without a principal.
+    /// Returns one ACL per selected resource, with no principal yet.
     fn all(&self) -> Vec<AclCreation> {
         let cluster = Vec::from_iter(self.cluster.then(|| CLUSTER.to_owned()));
         let mut all = Vec::new();

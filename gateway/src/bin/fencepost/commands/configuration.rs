@@ -1,4 +1,4 @@
-//! `fencepost check-config` and `fencepost config`: what a broker would be told, and by whom.
+//! `fencepost check-config` and `fencepost config`: broker settings and their origins.
 
 use std::fmt::Write as _;
 
@@ -74,12 +74,12 @@ impl Configuration {
     }
 }
 
-/// A key that was given.
+/// A key that is set explicitly.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Given {
     key: String,
-    /// Not shown of keys without effect: it may be a secret.
+    /// Omitted for keys that have no effect, because it may be a secret.
     value: Option<String>,
     origin: String,
     effect: String,
@@ -100,7 +100,7 @@ impl Row for Given {
 
 const NOTHING_GIVEN: &str = "no keys are set; all have their default values\n";
 
-/// What every key that was given does, and what is wrong.
+/// Reports the effect of each explicitly set key, and any configuration errors.
 pub(crate) fn check(sources: &Sources, format: Format) -> Result<String, Failure> {
     if format == Format::Help {
         return help::<Given>();
@@ -154,14 +154,14 @@ fn read(sources: &Sources) -> Result<Settings, Failure> {
     settings.map_err(|error| Failure::Usage(error.to_string()))
 }
 
-/// Everything that keeps a broker from starting with these settings.
+/// Returns the errors that prevent a broker from starting with these settings.
 fn wrong(sources: &Sources, settings: &Settings) -> Vec<String> {
     let mut wrong: Vec<ConfigError> = settings.wrong().collect();
     if wrong.is_empty() {
         wrong = Config::wrong_listeners(settings);
         let filter = |config| logging::filter(&config, settings).map(drop);
         let first = sources.config(settings).and_then(filter).err();
-        // One of the listeners may be what comes first.
+        // The first startup error may duplicate a listener error.
         let first = first.filter(|first| !wrong.contains(first));
         wrong.extend(first);
     }
@@ -233,7 +233,7 @@ impl Dump {
     }
 }
 
-/// All about a key.
+/// The output of `config explain` for one key.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Explained {
@@ -312,7 +312,7 @@ fn unknown(name: &str) -> Failure {
 }
 
 impl Explained {
-    /// One line a fact.
+    /// Formats the explanation with one line per field.
     fn text(&self) -> String {
         let mut text = match self.documentation {
             Some(documentation) => format!("{}: {documentation}\n", self.key),

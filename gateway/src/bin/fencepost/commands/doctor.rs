@@ -1,5 +1,5 @@
-//! `fencepost doctor`: what keeps clients from using a cluster. First of all, addresses that
-//! brokers tell clients and that lead nowhere from here. Changes nothing.
+//! `fencepost doctor`: diagnoses why clients cannot use a cluster, above all advertised listeners
+//! that are unreachable from this host. Read-only.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -19,7 +19,7 @@ use crate::client::topics::Cluster;
 use crate::client::{Client, Connect};
 use crate::output::{Failure, Format, Row, help, or_dash, render};
 
-/// Apis without which no client gets far: Produce, Fetch, ListOffsets, Metadata, FindCoordinator.
+/// The APIs that clients require, by key and name.
 const NEEDED: [(i16, &str); 5] = [
     (0, "Produce"),
     (1, "Fetch"),
@@ -27,7 +27,7 @@ const NEEDED: [(i16, &str); 5] = [
     (3, "Metadata"),
     (10, "FindCoordinator"),
 ];
-/// Clocks may differ by so much.
+/// Maximum tolerated clock skew.
 const SKEW_MAX_MS: i64 = 2_000;
 
 /// Arguments of `fencepost doctor`.
@@ -52,14 +52,14 @@ pub(crate) struct Doctor {
     format: Format,
 }
 
-/// Something that was looked at.
+/// The result of one check.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Finding {
     check: String,
     state: State,
     found: String,
-    /// What is to be done about it.
+    /// The suggested fix.
     advice: Option<String>,
 }
 
@@ -137,10 +137,10 @@ impl Doctor {
         Duration::from_millis(self.timeout)
     }
 
-    /// From the name to the topics.
+    /// Runs the cluster checks, from resolving the bootstrap address to the topics.
     ///
     /// # Errors
-    /// If the address does not lead to a broker.
+    /// If no broker is reachable at the address.
     async fn look(&self, findings: &mut Findings) -> Result<Cluster, Failure> {
         let address = self.address();
         reach(address, self.patience(), findings).await?;
@@ -209,7 +209,7 @@ impl Doctor {
         }
     }
 
-    /// Whether every broker can be reached where clients are told, and is the one that was meant.
+    /// Checks that each advertised address is reachable and belongs to the expected broker.
     async fn look_at_brokers(&self, metadata: &MetadataResponse, findings: &mut Findings) {
         let named_loopback = is_loopback(self.address()).await;
         let mut told: BTreeMap<String, i32> = BTreeMap::new();
@@ -264,7 +264,7 @@ impl Doctor {
                 return false;
             }
         }
-        // The same answer again: only its date is looked at.
+        // Repeat the request, only to read the `Date` header.
         let clock = Env::real().clock;
         let asked_ms = clock.wall_ms();
         let response = http::get(admin, "/livez", self.patience()).await;
@@ -293,7 +293,7 @@ impl Doctor {
     }
 }
 
-/// Whether the readiness checks are those of the cluster that was examined.
+/// Checks that the admin address belongs to the cluster that was examined.
 async fn compare_admin(admin: &Admin, cluster: &Cluster, findings: &mut Findings) {
     let address = &admin.address;
     match admin.cluster().await.map(|it| it.differs_from(cluster)) {
@@ -309,8 +309,8 @@ async fn compare_admin(admin: &Admin, cluster: &Cluster, findings: &mut Findings
     }
 }
 
-/// By how much a clock that was asked then surely differs, by the `Date` of its answer: whole
-/// seconds, rounded down. A slow answer is not a wrong clock.
+/// Returns the smallest clock skew consistent with a response's `Date` header, which is rounded
+/// down to seconds. Response latency does not count as skew.
 fn skew(asked_ms: i64, date_ms: i64, answered_ms: i64) -> i64 {
     let behind = (date_ms + 999 - asked_ms).min(0);
     let ahead = (date_ms - answered_ms).max(0);

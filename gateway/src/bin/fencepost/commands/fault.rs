@@ -80,7 +80,7 @@ struct Rule {
     seed: Option<u64>,
 }
 
-/// JSON would turn NaN into an absent field.
+/// Parses a probability. Rejects NaN, which JSON would turn into an absent field.
 fn probability(text: &str) -> Result<f64, &'static str> {
     let number = text
         .parse()

@@ -1,4 +1,4 @@
-//! `fencepost health`: what `/livez` and `/readyz` say, for whoever has no HTTP client at hand.
+//! `fencepost health`: queries `/livez` or `/readyz`, for hosts without an HTTP client.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ pub(crate) struct Health {
     format: Format,
 }
 
-/// How something is.
+/// The status of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum State {
@@ -38,7 +38,7 @@ pub(crate) enum State {
 }
 
 impl State {
-    /// The word for it.
+    /// Returns the label to print.
     pub(crate) fn word(self) -> &'static str {
         match self {
             Self::Ok => "ok",
@@ -48,7 +48,7 @@ impl State {
     }
 }
 
-/// Something that was looked at.
+/// The result of one check.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Checked {
@@ -105,7 +105,7 @@ async fn live(address: &str, patience: Duration) -> Result<Vec<Checked>, Failure
     }])
 }
 
-/// The checks that `/readyz` has made.
+/// Queries `/readyz` and returns its checks.
 pub(crate) async fn ready(address: &str, patience: Duration) -> Result<Vec<Checked>, Failure> {
     let answer = http::get(address, "/readyz?verbose", patience).await?;
     let checks: Vec<Checked> = answer.body.lines().filter_map(line).collect();
@@ -115,7 +115,7 @@ pub(crate) async fn ready(address: &str, patience: Duration) -> Result<Vec<Check
     Ok(checks)
 }
 
-/// A line such as `[-]store failed: disk full`.
+/// Parses a line such as `[-]store failed: disk full`.
 fn line(line: &str) -> Option<Checked> {
     let (state, rest) = match line.split_at_checked(3)? {
         ("[+]", rest) => (State::Ok, rest),
@@ -132,7 +132,7 @@ fn line(line: &str) -> Option<Checked> {
     })
 }
 
-/// What a problem says in detail.
+/// Returns the `detail` field of a JSON error response, or else the whole body.
 fn detail(answer: &Answer) -> String {
     let problem: Option<serde_json::Value> = serde_json::from_str(&answer.body).ok();
     let detail = problem

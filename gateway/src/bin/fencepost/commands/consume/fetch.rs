@@ -1,4 +1,4 @@
-//! Reads partitions to where they end, and prints what is there.
+//! The fetch loop: reads each partition up to its stop offset and prints the records.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -18,13 +18,13 @@ use crate::client::topics::{Cluster, Place, text};
 use crate::client::{Client, RETRY_PAUSE, passes};
 use crate::output::{Failure, check, complain};
 
-/// Versions by which topics have names: later ones have ids.
+/// The last Fetch version that identifies topics by name instead of ID.
 const BY_NAME: i16 = 12;
-/// How long brokers wait for new records, all together.
+/// Total fetch wait per pass, divided among the requests.
 const WAIT: Duration = Duration::from_millis(500);
-/// Most bytes of an answer, unless a single batch is larger.
+/// Maximum bytes per Fetch response, unless a single batch is larger.
 const ANSWER_LEN: i32 = 8 << 20;
-/// Most bytes of a partition in it.
+/// Maximum bytes per partition in a response.
 const PARTITION_LEN: i32 = 1 << 20;
 /// OFFSET_OUT_OF_RANGE.
 const OUT_OF_RANGE: i16 = 1;
@@ -32,22 +32,22 @@ const OUT_OF_RANGE: i16 = 1;
 /// Why reading ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ended {
-    /// Everything that was wanted was printed.
+    /// All requested records were printed.
     Done,
-    /// Nobody reads the output any more.
+    /// The output pipe was closed.
     OutputClosed,
 }
 
-/// A partition that is read.
+/// The fetch state of one partition.
 #[derive(Debug, Clone, Copy)]
 struct Reading {
     next: i64,
     stop: i64,
-    /// Whether there is nothing to read up to the last stable offset.
+    /// Whether the position has reached the last stable offset.
     is_stable_read: bool,
 }
 
-/// Partitions of a topic that are read.
+/// Reads the selected partitions of one topic.
 #[derive(Debug)]
 pub(super) struct Reader {
     topic: String,
@@ -56,16 +56,16 @@ pub(super) struct Reader {
     shows_all: bool,
     /// Records that may still be printed.
     left: Option<u64>,
-    /// Which partition is asked for first, so that each has its turn.
+    /// Rotates the partition order in requests, so that no partition starves.
     turn: usize,
 }
 
-/// What became of a partition in an answer.
+/// The outcome of fetching a partition.
 enum Step {
     Read,
-    /// A leader is to be looked for.
+    /// Refresh the metadata and retry.
     Again(Failure),
-    /// The log has no such offset, or has it no longer.
+    /// The fetch offset of this partition is out of range.
     OutOfRange(i32),
     Ended(Ended),
 }
@@ -96,10 +96,10 @@ impl Reader {
         }
     }
 
-    /// Reads until everything wanted is printed.
+    /// Reads until all requested records are printed.
     ///
     /// # Errors
-    /// A retriable error that lasts, unless `never_gives_up` is set and the topic still exists.
+    /// If a retriable error persists, unless `never_gives_up` is set and the topic still exists.
     pub(super) async fn run(
         &mut self,
         client: &mut Client,
@@ -123,7 +123,7 @@ impl Reader {
                 }
                 Err(failure) => return Err(failure),
             };
-            // What was read is seen at once, whatever comes next.
+            // Flush now, because the next step may block or fail.
             match out.flush() {
                 Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
                     return Ok(Ended::OutputClosed);
@@ -136,7 +136,7 @@ impl Reader {
                 Step::OutOfRange(index) => {
                     let place = (self.topic.clone(), index);
                     let next = self.partitions.get(&index).map_or(0, |p| p.next);
-                    // The answer that says so does not say what there is.
+                    // Query the valid range for the error message; the Fetch error lacks it.
                     let (start, end) = bounds(client, &cluster, &place).await?;
                     return Err(Failure::Refused(outside(&place, next, start, end)));
                 }
@@ -150,7 +150,7 @@ impl Reader {
                         }
                     }
                     client.pause(RETRY_PAUSE).await;
-                    // What is wrong with it, the next round says.
+                    // If the metadata refresh fails, the next pass reports the problem.
                     if let Ok(found) = Cluster::look(client, Some(&topic), false).await {
                         client.remember(found.brokers.values());
                         cluster = found;
@@ -165,7 +165,7 @@ impl Reader {
         }
     }
 
-    /// One request to each leader, or two where some partitions are read beyond what is stable.
+    /// Sends one Fetch per leader, or two if its partitions need different isolation levels.
     async fn round(
         &mut self,
         client: &mut Client,
@@ -183,7 +183,7 @@ impl Reader {
             if let Err(failure) = cluster.leader(&place) {
                 return Ok(Step::Again(failure));
             }
-            // Only a reader of what is committed is told what was aborted.
+            // Only `read_committed` responses list aborted transactions.
             let level = if self.shows_all && !reading.is_stable_read {
                 Isolation::ReadCommitted
             } else {
@@ -238,7 +238,7 @@ impl Reader {
             .with_topics(vec![topic])
     }
 
-    /// Prints what an answer has of a partition.
+    /// Prints one partition's records from a Fetch response.
     fn partition(
         &mut self,
         data: &PartitionData,
@@ -265,7 +265,8 @@ impl Reader {
         let beyond = reading.next >= stable;
         let is_committed = level == Isolation::ReadCommitted.level();
         if self.shows_all && !is_committed && !beyond {
-            // More is decided by now: it is read again, with what was aborted.
+            // The last stable offset advanced. Refetch with `read_committed` to get the aborted
+            // transactions.
             self.set(index, reading.next, false);
             return Ok(Step::Read);
         }
@@ -326,7 +327,7 @@ impl Reader {
     }
 }
 
-/// Where the log begins, and where it ends.
+/// Returns the start and end offsets of a partition.
 async fn bounds(
     client: &mut Client,
     cluster: &Cluster,

@@ -42,7 +42,7 @@ pub(super) enum Layout {
     Json,
 }
 
-/// A format string that was read.
+/// A parsed format string.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Parts(Vec<Part>);
 
@@ -103,7 +103,7 @@ impl FromStr for Parts {
 }
 
 impl Parts {
-    /// The value, behind its key if `key` says what stands between them, and a delimiter.
+    /// Prints the value, then `end`. If `key` is set, the key and that delimiter come first.
     pub(super) fn plain(key: Option<&[u8]>, end: &[u8]) -> Self {
         let mut parts = Vec::new();
         if let Some(between) = key {
@@ -128,7 +128,7 @@ pub(super) struct Printer {
     pub(super) layout: Layout,
     /// What is printed for a null key or value.
     pub(super) null: &'static [u8],
-    /// Whether JSON says what became of transactions.
+    /// Whether JSON output includes the transaction status.
     pub(super) with_fate: bool,
 }
 
@@ -162,7 +162,7 @@ impl Printer {
         seen: &Seen<'_>,
     ) -> io::Result<()> {
         let record = &seen.record;
-        // A marker has a key and a value of its own form.
+        // A marker's key and value are binary control data, so print its type instead.
         let (key, value) = match seen.marker {
             Some(commits) => (None, Some(marker(commits).as_bytes())),
             None => (record.key, record.value),
@@ -186,7 +186,7 @@ impl Printer {
         }
     }
 
-    /// The envelope of `kcat -J`, with bytes that are no text in hexadecimal.
+    /// Builds the envelope of `kcat -J`. Bytes that are not text are hex-encoded.
     fn json(&self, at: At<'_>, seen: &Seen<'_>) -> Value {
         let record = &seen.record;
         let mut shown = Map::new();

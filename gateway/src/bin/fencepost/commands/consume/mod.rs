@@ -1,7 +1,7 @@
-//! `fencepost consume`: prints the records of a topic, in the words of kcat.
+//! `fencepost consume`: prints the records of a topic, with the options of kcat.
 //!
-//! What was read is printed whole and flushed before the command ends, also on a signal. Memory is
-//! bounded by an answer of a broker.
+//! Fetched records are printed in full and flushed before exit, even on a signal. Memory use is
+//! bounded by the size of one Fetch response.
 
 mod fetch;
 mod format;
@@ -95,7 +95,7 @@ impl Consume {
         let flushed = out.flush();
         match ended? {
             Ended::Done => written(flushed).map(|()| String::new()),
-            // Whoever read the output has seen enough.
+            // The reader closed the pipe, as `head` does.
             Ended::OutputClosed => Ok(String::new()),
         }
     }
@@ -158,10 +158,10 @@ impl Consume {
     }
 }
 
-/// Output is collected up to so many bytes.
+/// Size of the output buffer, in bytes.
 const OUT_LEN: usize = 64 << 10;
 
-/// What a failure to print means; that nobody reads any more is none.
+/// Converts a write error to a failure. A broken pipe is not a failure.
 fn written(outcome: io::Result<()>) -> Result<(), Failure> {
     match outcome {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {

@@ -1,4 +1,4 @@
-//! Where reading begins and where it ends, for each partition.
+//! Resolves the start and stop offsets of each partition.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -8,24 +8,24 @@ use crate::client::topics::{Cluster, Place, omitted};
 use crate::client::{Client, RETRY_PAUSE, passes};
 use crate::output::{Failure, check};
 
-/// A place in a log, as the user says it.
+/// A log position as specified with `--offset`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Bound {
-    /// The start of the log.
+    /// The log start offset.
     Beginning,
-    /// Its end.
+    /// The end offset.
     End,
     /// This offset.
     At(i64),
-    /// So many offsets before the end.
+    /// This many offsets before the end.
     BeforeEnd(i64),
-    /// The first record that is not older, milliseconds since the epoch.
+    /// Start at the first record at or after this timestamp, in milliseconds since the epoch.
     Since(i64),
-    /// The same as the place to stop at, which is left out.
+    /// Stop before the first record at or after this timestamp.
     Until(i64),
 }
 
-/// What a bound may be.
+/// The accepted forms of a [`Bound`].
 pub(super) const BOUNDS: &str =
     "beginning, end, an offset, -N (N before the end), s@MS (start time) or e@MS (stop time)";
 
@@ -51,19 +51,20 @@ impl FromStr for Bound {
     }
 }
 
-/// From where to where all partitions are read.
+/// The start and stop positions that apply to all partitions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Span {
     pub(super) from: Bound,
-    /// `None`: for ever.
+    /// `None` means never stop.
     pub(super) until: Option<Bound>,
 }
 
 impl Span {
-    /// Of what was given with `--offset`, and whether reading stops at the end.
+    /// Builds a span from the `--offset` values. With `stops`, it ends at the end offset by
+    /// default.
     ///
     /// # Errors
-    /// If that says two things.
+    /// If there is more than one start position or stop time.
     pub(super) fn new(bounds: &[Bound], stops: bool) -> Result<Self, Failure> {
         let mut span = Self {
             from: Bound::Beginning,
@@ -88,16 +89,16 @@ impl Span {
     }
 }
 
-/// Where a partition is read.
+/// The offsets to read from one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Range {
     /// First offset.
     pub(super) from: i64,
-    /// The offset to stop at, which is left out.
+    /// Stop offset, exclusive.
     pub(super) stop: i64,
 }
 
-/// Where each of `places` is read by a reader of `isolation`. Outlasts a failover.
+/// Resolves the range of each partition in `places` at `isolation`. Retries during a failover.
 pub(super) async fn ranges(
     client: &mut Client,
     topic: &str,
@@ -166,7 +167,7 @@ fn range(
         Bound::End => end,
         Bound::At(offset) => offset,
         Bound::BeforeEnd(count) => end.saturating_sub(count).max(start),
-        // No record is so late.
+        // If no record is at or after the timestamp, use the end offset.
         Bound::Since(ms) | Bound::Until(ms) => at(ms).unwrap_or(end).min(end),
     };
     let from = offset(span.from);
@@ -179,7 +180,7 @@ fn range(
     })
 }
 
-/// Why an offset can't be read.
+/// Returns the error message for an offset that is out of range.
 pub(super) fn outside(place: &Place, offset: i64, start: i64, end: i64) -> String {
     let (topic, partition) = place;
     format!("offset {offset} is out of range for {topic}-{partition}, which has {start} to {end}")

@@ -126,7 +126,7 @@ impl Consumer {
         self.commit().await.map(|()| count)
     }
 
-    /// A rejected commit is ignored: somebody may be experimenting with the group.
+    /// Ignores a rejected commit, because the user may be experimenting with the group.
     async fn commit(&mut self) -> Result<(), Failure> {
         let partitions = self.positions.iter().map(|((_, partition), offset)| {
             OffsetCommitRequestPartition::default()

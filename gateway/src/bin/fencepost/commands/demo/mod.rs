@@ -23,7 +23,7 @@ pub(crate) struct Demo {
     admin_token_file: Option<String>,
 }
 
-/// The demo goes on if nobody reads its output.
+/// Prints a line. Ignores write errors, so the demo continues if stdout is closed.
 fn say(text: &str) {
     writeln!(io::stdout(), "{text}").unwrap_or_default();
 }

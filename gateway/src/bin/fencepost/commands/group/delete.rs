@@ -46,7 +46,7 @@ impl Row for Deleted {
 }
 
 impl Delete {
-    /// Deletes what can be deleted: a group that can't does not keep the others.
+    /// Deletes the groups. A failure for one group does not stop the others.
     pub(super) async fn run(&self, client: &mut Client, format: Format) -> Result<String, Failure> {
         let mut rows = Vec::new();
         let mut failed = None;

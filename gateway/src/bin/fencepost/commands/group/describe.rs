@@ -36,7 +36,7 @@ pub(super) struct Describe {
     verbose: bool,
 }
 
-/// What is shown, of one kind.
+/// The rows collected for the selected view.
 #[derive(Debug, Default)]
 struct Found {
     offsets: Vec<Progress>,
@@ -65,7 +65,7 @@ impl Describe {
             if described.group_state.as_str() != "Dead" {
                 self.look(client, &group, &described, &mut found).await?;
             } else if !self.groups.all_groups {
-                // Of all groups, it has gone meanwhile.
+                // With `--all-groups`, a group deleted since the listing is not an error.
                 let gone = Failure::Refused(format!("group {group} does not exist"));
                 failed = failed.or(Some(gone));
             }
@@ -151,7 +151,7 @@ impl Row for Progress {
     }
 }
 
-/// The same with the leader epochs.
+/// A [`Progress`] row that also shows the leader epoch.
 #[derive(Debug, Default, Serialize)]
 #[serde(transparent)]
 struct Verbose(Progress);
@@ -193,7 +193,7 @@ async fn lags(
     places.sort();
     places.dedup();
     let topics = scope::topics(&places);
-    // Nobody knows the end of a log without a leader, or of a topic that is gone.
+    // The end offset is unknown for a leaderless partition or a deleted topic.
     let leaders = Cluster::look(client, Some(&topics), false).await?.leaders();
     let led = places.iter().filter(|place| leaders.contains_key(*place));
     let ends = at(client, &leaders, led, LATEST).await?;
@@ -207,7 +207,7 @@ async fn lags(
             leader_epoch: stored.and_then(|stored| stored.leader_epoch),
             current_offset: current,
             log_end_offset: end,
-            // Negative where more is committed than there is.
+            // Negative if the committed offset is past the end offset.
             lag: current.zip(end).map(|(current, end)| end - current),
             consumer_id: owner.map(|member| member.member_id.to_string()),
             host: owner.map(|member| member.client_host.to_string()),
@@ -219,7 +219,7 @@ async fn lags(
     Ok(rows.collect())
 }
 
-/// What a member was assigned, if it speaks the consumers' protocol.
+/// Decodes a member's assigned partitions, if it uses the consumer protocol.
 fn assigned(member: &DescribedGroupMember) -> Vec<Place> {
     let mut bytes = member.member_assignment.clone();
     let Some((version, _)) = bytes.split_first_chunk::<2>() else {

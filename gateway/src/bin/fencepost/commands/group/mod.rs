@@ -1,4 +1,4 @@
-//! `fencepost group`: consumer groups, in the words of Kafka's `kafka-consumer-groups`.
+//! `fencepost group`: manages consumer groups, with the options of `kafka-consumer-groups`.
 
 mod csv;
 mod delete;
@@ -137,8 +137,8 @@ struct Chosen {
 }
 
 impl Chosen {
-    /// Their names, each once. Of all groups, those of consumers: what other clients use groups
-    /// for is theirs.
+    /// Returns the group IDs without duplicates. `--all-groups` skips groups whose protocol type is
+    /// neither `consumer` nor empty, because other kinds of client manage those.
     async fn names(&self, client: &mut Client) -> Result<Vec<String>, Failure> {
         let mut names = self.groups.clone();
         if self.all_groups {
@@ -153,7 +153,7 @@ impl Chosen {
     }
 }
 
-/// The outcome of a verb that did `output`, and perhaps not everything.
+/// Returns the result of a subcommand that produced `output` and may have partly failed.
 fn partly(output: String, failed: Option<Failure>) -> Result<String, Failure> {
     match failed {
         None => Ok(output),
@@ -161,7 +161,7 @@ fn partly(output: String, failed: Option<Failure>) -> Result<String, Failure> {
     }
 }
 
-/// A word of Kafka's, however it is written; a wrong one would find nothing.
+/// Finds `text` in `words`, ignoring case. Rejects an unknown filter, which would match nothing.
 fn known(text: &str, words: &[&str]) -> Result<String, Failure> {
     let found = words.iter().find(|word| word.eq_ignore_ascii_case(text));
     let found = found.map(|word| (*word).to_owned());
@@ -188,8 +188,8 @@ mod tests {
         bytes.freeze()
     }
 
-    /// A broker that answers one connection; ListGroups with `codes` in turn, and with a group
-    /// where there is no error.
+    /// A mock broker for one connection. Responds to ListGroups with each of `codes` in turn, and
+    /// includes a group in successful responses.
     async fn serve(listener: TcpListener, codes: &[i16]) {
         let address = listener.local_addr().unwrap();
         let (mut stream, _) = listener.accept().await.unwrap();
@@ -228,7 +228,7 @@ mod tests {
         }
     }
 
-    /// What is listed by a broker that answers so.
+    /// Lists groups against a mock broker that responds with `codes`.
     async fn listed(codes: &[i16]) -> Result<Vec<Listed>, Failure> {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -244,7 +244,7 @@ mod tests {
         let listed = listed(&[14, 15, 14]).await.unwrap();
         let names: Vec<&str> = listed.iter().map(|row| &*row.group).collect();
         assert_eq!(names, ["g"]);
-        // What does not pass is told at once.
+        // A non-retriable error is returned immediately.
         let refused = self::listed(&[30]).await.unwrap_err();
         assert!(refused.to_string().contains("30"), "{refused}");
     }

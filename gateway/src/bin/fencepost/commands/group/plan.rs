@@ -1,6 +1,6 @@
-//! A plan of a reset as a file, as `kafka-consumer-groups --export` writes it and `--from-file`
-//! reads it: rows `TOPIC,PARTITION,OFFSET`, or `GROUP,TOPIC,PARTITION,OFFSET` for several groups.
-//! A header row may name these columns in any order.
+//! The offset reset file that `kafka-consumer-groups --export` writes and `--from-file` reads. Rows
+//! are `TOPIC,PARTITION,OFFSET`, or `GROUP,TOPIC,PARTITION,OFFSET` for several groups. A header row
+//! may name these columns in any order.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ pub(super) struct Plan {
     groups: BTreeMap<Option<String>, BTreeMap<Place, i64>>,
 }
 
-/// Where the fields of a row are.
+/// The column index of each field.
 #[derive(Debug, Clone, Copy)]
 struct Columns {
     group: Option<usize>,
@@ -23,7 +23,7 @@ struct Columns {
 }
 
 impl Columns {
-    /// `None` if the row is no header.
+    /// Parses a header row. Returns `None` if the row is not a header.
     fn named(header: &Row) -> Option<Self> {
         let find = |name| {
             header
@@ -111,7 +111,7 @@ impl Plan {
         self.groups.keys().flatten()
     }
 
-    /// What it says for a group.
+    /// Returns the new offsets for a group.
     pub(super) fn of(&self, name: &str) -> BTreeMap<Place, i64> {
         let named = || self.groups.get(&Some(name.to_owned()));
         self.groups
@@ -122,7 +122,7 @@ impl Plan {
     }
 }
 
-/// One line of a plan; `group` where there are several.
+/// Formats one row. Pass `group` if the plan covers several groups.
 pub(crate) fn line(group: Option<&str>, topic: &str, partition: i32, offset: i64) -> String {
     let group = group.map_or_else(String::new, |group| csv::text_field(group) + ",");
     format!("{group}{topic},{partition},{offset}\n")

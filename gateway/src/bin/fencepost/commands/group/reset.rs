@@ -19,7 +19,7 @@ use crate::client::groups::{self, Committed};
 use crate::client::topics::{Cluster, Place, omitted};
 use crate::output::{Failure, Format, Row, check, complain, render};
 
-/// Largest file of a plan, MiB.
+/// Maximum size of a `--from-file` file, in MiB.
 const FILE_MIB_MAX: u64 = 256;
 
 /// Arguments of `fencepost group reset-offsets`.
@@ -77,7 +77,7 @@ struct Strategy {
     from_file: Option<PathBuf>,
 }
 
-/// A strategy that was understood.
+/// A parsed reset strategy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Target {
     Earliest,
@@ -90,15 +90,15 @@ enum Target {
     Listed(Plan),
 }
 
-/// What is known of a partition.
+/// The offsets of a partition from which its new offset is computed.
 #[derive(Debug, Clone, Copy, Default)]
 struct Known {
     earliest: i64,
     latest: i64,
     committed: Option<i64>,
-    /// The first offset at the time asked for; `None` if no record is so late.
+    /// The first offset at or after the requested time, if there is one.
     timed: Option<i64>,
-    /// What the file says.
+    /// The offset from `--from-file`.
     listed: Option<i64>,
 }
 
@@ -166,7 +166,7 @@ impl Reset {
                     failed = Some(failure);
                     break;
                 }
-                // The others are moved all the same.
+                // Continue with the remaining groups.
                 Err(failure) => failed = failed.or(Some(failure)),
             }
         }
@@ -185,7 +185,8 @@ impl Reset {
         }
     }
 
-    /// Checks every row that applies before any is committed. Of all groups, keeps those with rows.
+    /// Validates all applicable rows before any commit. With `--all-groups`, drops groups without
+    /// rows.
     async fn check_plan(
         &self,
         client: &mut Client,
@@ -269,7 +270,7 @@ impl Reset {
         Ok(outcome(group, moved, &committed, refused.as_ref()))
     }
 
-    /// What there is to know of every partition in the scope.
+    /// Collects the [`Known`] offsets of each selected partition.
     async fn known(
         &self,
         client: &mut Client,
@@ -351,7 +352,7 @@ impl Strategy {
     }
 }
 
-/// Milliseconds of a date and time, in UTC unless it names an offset.
+/// Parses a date and time to epoch milliseconds. The default time zone is UTC.
 fn time(text: &str) -> Result<i64, Failure> {
     let stamp = text.parse::<Timestamp>().or_else(|_| {
         let civil: DateTime = text.parse()?;
@@ -361,7 +362,7 @@ fn time(text: &str) -> Result<i64, Failure> {
     Ok(stamp.as_millisecond())
 }
 
-/// Milliseconds of the time that lies a duration before `now_ms`; a day has 24 hours.
+/// Returns `now_ms` minus the duration `text`. A day counts as 24 hours.
 fn before(now_ms: i64, text: &str) -> Result<i64, Failure> {
     let refuse = |why: String| Failure::Usage(format!("--by-duration {text}: {why}"));
     let span: Span = text
@@ -376,8 +377,8 @@ fn before(now_ms: i64, text: &str) -> Result<i64, Failure> {
     Ok(now_ms.saturating_sub(ms))
 }
 
-/// The new offset of a partition; `None` leaves it as it is. Within the log, but for one that is
-/// committed and stays, as with Kafka's tool.
+/// Returns a partition's new offset, or `None` to leave it unchanged. The offset is clamped to the
+/// log's range, except with `--to-current`, as in Kafka's tool.
 fn decide(target: &Target, place: &Place, known: Known) -> Result<Option<i64>, Failure> {
     let Known {
         earliest,
@@ -409,8 +410,8 @@ fn decide(target: &Target, place: &Place, known: Known) -> Result<Option<i64>, F
     Ok(Some(offset.min(latest).max(earliest)))
 }
 
-/// What is told of the partitions that were moved, or would be: `refused` has the codes of those
-/// whose commit was tried and refused. They fail the command, and the others are told all the same.
+/// Builds the output rows. `refused` holds the error codes of rejected commits, and is `None` in a
+/// dry run. A rejected commit fails the command, but all partitions are still reported.
 fn outcome(
     group: &str,
     moved: BTreeMap<Place, i64>,

@@ -1,4 +1,4 @@
-//! Which partitions of a group a verb is about.
+//! Selects the partitions that a `group` subcommand applies to.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use clap::Args;
 use crate::client::topics::Place;
 use crate::output::Failure;
 
-/// All partitions of a topic, in a list of places.
+/// The partition number that stands for all partitions of a topic.
 const ALL: i32 = -1;
 
 /// Topics, or some of their partitions.
@@ -30,7 +30,7 @@ impl Topics {
         self.topics.is_empty()
     }
 
-    /// Places, with [`ALL`] for every partition of a topic.
+    /// Returns the selected partitions, with [`ALL`] for a whole topic.
     pub(super) fn wanted(&self) -> Result<Vec<Place>, Failure> {
         let mut wanted = Vec::new();
         for text in &self.topics {
@@ -49,7 +49,7 @@ impl Topics {
     }
 }
 
-/// The topics of places, each once.
+/// Returns the distinct topics of `places`.
 pub(super) fn topics(places: &[Place]) -> Vec<String> {
     let mut topics: Vec<String> = places.iter().map(|(topic, _)| topic.clone()).collect();
     topics.sort();
@@ -57,7 +57,7 @@ pub(super) fn topics(places: &[Place]) -> Vec<String> {
     topics
 }
 
-/// The partitions that `wanted` means, of those that are `present`.
+/// Expands `wanted` into individual partitions, using `present` for whole topics.
 pub(super) fn expand<T>(wanted: &[Place], present: &BTreeMap<Place, T>) -> Vec<Place> {
     let mut places: Vec<Place> = wanted
         .iter()
