@@ -1,4 +1,4 @@
-//! Arguments, and the settings that they, the environment and the file make together.
+//! Command-line arguments, and how they merge with the environment and the configuration file.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -182,8 +182,8 @@ pub(super) fn data_dir_or_default(given: Option<PathBuf>) -> PathBuf {
     given.unwrap_or_else(|| environment_settings().get("log.dirs").value.into())
 }
 
-/// The error for a first argument that is meant as a command but is none. It would be taken for the
-/// name of a configuration file.
+/// The error for a first argument that looks like a command but is unknown. It would otherwise be
+/// treated as the name of a configuration file.
 pub(super) fn unknown_command() -> Option<String> {
     let word = std::env::args_os().nth(1)?.into_string().ok()?;
     let program = <Arguments as CommandFactory>::command();
@@ -221,14 +221,14 @@ pub(super) fn two_targets() -> Option<String> {
 }
 
 impl Arguments {
-    /// What is to be done; without a command, a broker is run.
+    /// The command to run; the default is `serve`.
     pub(super) fn command(self) -> Command {
         self.command.unwrap_or(Command::Serve(self.serve))
     }
 }
 
 impl Sources {
-    /// All settings, a later source over an earlier one.
+    /// Merges the settings of all sources. Later sources override earlier ones.
     pub(super) fn settings(
         &self,
         environment: impl IntoIterator<Item = (String, String)>,
@@ -292,10 +292,10 @@ impl Sources {
         Ok(settings)
     }
 
-    /// The configuration that a broker of these settings has.
+    /// Builds the broker configuration from `settings`.
     ///
     /// # Errors
-    /// The first thing that is wrong.
+    /// Returns the first validation error.
     pub(super) fn config(&self, settings: &Settings) -> Result<Config, ConfigError> {
         let config = Config::new(settings)?;
         if self.strict_config && !settings.unused().is_empty() {

@@ -1,4 +1,4 @@
-//! `docs/command-line.md`, from the arguments that the command reads.
+//! Generates `docs/command-line.md` from the argument definitions.
 
 use std::fmt::Write as _;
 use std::path::Path;

@@ -53,7 +53,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs a command that asks a broker.
+/// Runs a command that sends requests to a broker.
 fn ask(answer: impl Future<Output = Result<String, Failure>>) -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -9,10 +9,10 @@ pub(crate) struct Signals {
     interrupt: Signal,
 }
 
-/// Signals of what leaves something behind if it does not hear them.
+/// The termination signals and SIGHUP, for commands that must clean up before they exit.
 pub(crate) struct EverySignal {
     ending: Signals,
-    /// `None` where it is ignored, as under `nohup`.
+    /// `None` if SIGHUP is ignored, as under `nohup`.
     hang_up: Option<Signal>,
 }
 
@@ -40,7 +40,7 @@ impl EverySignal {
     }
 }
 
-/// Whether who started this process wants it to outlive its terminal.
+/// Whether this process was started with SIGHUP ignored, so that it outlives its terminal.
 fn is_hang_up_ignored() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));

@@ -6,7 +6,7 @@ use kafka_protocol::messages::{CreateAclsRequest, DescribeAclsRequest};
 use super::Client;
 use crate::output::{Failure, check_said};
 
-/// In a filter: every value.
+/// The filter value that matches anything.
 pub(crate) const ANY: i8 = 1;
 
 /// The filter that matches every ACL.
@@ -43,7 +43,7 @@ pub(crate) async fn list(
     Ok(acls.collect())
 }
 
-/// Those that exist already are left as they are.
+/// Creates ACLs. Existing ones are unchanged.
 pub(crate) async fn create(client: &mut Client, acls: &[AclCreation]) -> Result<(), Failure> {
     // Kafka takes at most 10,000 in a request.
     for acls in acls.chunks(5000) {

@@ -18,7 +18,7 @@ use super::topics::Cluster;
 use super::{Client, Connect, http};
 use crate::output::Failure;
 
-/// A little longer than the broker lets a request take.
+/// The request timeout, slightly longer than the broker's own.
 const PATIENCE: Duration = Duration::from_secs(35);
 
 /// Which admin port, and its token.
@@ -46,7 +46,7 @@ impl AdminArgs {
         })
     }
 
-    /// The same for a command that also accepts the flags of a Kafka client. If they name a
+    /// Opens the admin client for a command that also accepts Kafka client flags. If they name a
     /// cluster, the admin port must belong to it.
     pub(crate) async fn open_for(&self, connect: &Connect) -> Result<Admin, Failure> {
         let mut admin = self.open()?;
@@ -65,13 +65,13 @@ impl AdminArgs {
     }
 }
 
-/// The admin port of a broker with this environment.
+/// The admin address that a broker would take from this process's environment.
 pub(crate) fn own_address() -> String {
     let settings = crate::arguments::environment_settings();
     let bound = settings.get("admin.listen").value;
     let is_https = (settings.get("admin.tls.enable").value).eq_ignore_ascii_case("true");
     let scheme = if is_https { "https://" } else { "" };
-    // An address that is bound, but names no host.
+    // Replace a wildcard bind address with the loopback address.
     for (any, loopback) in [("0.0.0.0:", "127.0.0.1:"), ("[::]:", "[::1]:")] {
         if let Some(port) = bound.strip_prefix(any) {
             return format!("{scheme}{loopback}{port}");
@@ -80,7 +80,7 @@ pub(crate) fn own_address() -> String {
     format!("{scheme}{bound}")
 }
 
-/// Text as one segment of a path, or as the value of a parameter.
+/// Percent-encodes a path segment or query parameter value.
 pub(crate) fn encoded(text: &str) -> String {
     utf8_percent_encode(text, NON_ALPHANUMERIC).collect()
 }

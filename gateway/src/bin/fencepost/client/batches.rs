@@ -1,4 +1,4 @@
-//! What a reader sees of the batches in an answer to Fetch: pure.
+//! Decodes the record batches of a Fetch response and finds their transaction outcomes. No I/O.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -10,21 +10,21 @@ use store_adapter::compression::{UNPACKED_MAX, unpack};
 use store_adapter::control::EndTxnMarker;
 use store_adapter::records::{Record, Records};
 
-/// What became of the transaction that a record is part of.
+/// The outcome of a record's transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fate {
-    /// It is part of none.
+    /// The record is not transactional.
     None,
     /// It was committed.
     Committed,
     /// It was aborted.
     Aborted,
-    /// Readers of what is committed do not see it yet.
+    /// Not yet visible to `read_committed` consumers.
     Pending,
 }
 
 impl Fate {
-    /// The word for it.
+    /// The name used in output.
     pub(crate) fn word(self) -> &'static str {
         match self {
             Self::None => "none",
@@ -42,26 +42,26 @@ pub(crate) struct Seen<'a> {
     pub(crate) offset: i64,
     /// The record.
     pub(crate) record: Record<'a>,
-    /// Whether the log set its timestamp.
+    /// Whether the timestamp type is `LogAppendTime`.
     pub(crate) is_append_time: bool,
-    /// Who wrote it; -1 for nobody in particular.
+    /// The producer ID, or -1.
     pub(crate) producer_id: i64,
     /// Epoch of the producer, or -1.
     pub(crate) producer_epoch: i16,
     /// Its sequence number, or -1.
     pub(crate) sequence: i32,
-    /// What became of its transaction.
+    /// The outcome of its transaction.
     pub(crate) fate: Fate,
     /// For a marker, whether it commits.
     pub(crate) marker: Option<bool>,
 }
 
-/// What is looked at, and how.
+/// Selects the records to show.
 #[derive(Debug, Clone)]
 pub(crate) struct Look {
-    /// First offset that is wanted.
+    /// The first offset to show.
     pub(crate) position: i64,
-    /// First offset that is not wanted any more.
+    /// The end offset, exclusive.
     pub(crate) stop: i64,
     /// The last stable offset.
     pub(crate) stable: i64,
@@ -71,10 +71,10 @@ pub(crate) struct Look {
     pub(crate) shows_all: bool,
 }
 
-/// Shows every wanted record until `show` breaks off. Returns the offset to go on from.
+/// Passes each selected record to `show` until it breaks. Returns the offset to resume from.
 ///
 /// # Errors
-/// What does not decode, with the offset of its batch.
+/// If a batch cannot be decoded. The message includes its offset.
 pub(crate) fn read(
     mut rest: Bytes,
     look: &Look,
@@ -105,10 +105,10 @@ pub(crate) fn read(
     Ok(position)
 }
 
-/// Takes the next batch off the records of a response, whose last batch may be cut off.
+/// Splits the next batch off the records of a response, whose last batch may be truncated.
 ///
 /// # Errors
-/// What is wrong with it, with its offset.
+/// If the batch is invalid. The message includes its offset.
 pub(crate) fn split(rest: &mut Bytes) -> Result<Option<Batch>, String> {
     split_unchecked(rest)?.map(check_crc).transpose()
 }
@@ -147,7 +147,7 @@ pub(crate) fn aborted(data: &PartitionData) -> Vec<(i64, i64)> {
     aborted
 }
 
-/// Tells the fates of the batches of one response, in their order.
+/// Determines the transaction outcome of each batch of one response, in offset order.
 pub(crate) struct Fates<'a> {
     aborted: &'a [(i64, i64)],
     aborting: BTreeSet<i64>,
@@ -164,7 +164,7 @@ impl<'a> Fates<'a> {
         }
     }
 
-    /// The fate of the next batch and, if it is a marker, whether it commits.
+    /// The transaction outcome of the next batch and, if it is a marker, whether it commits.
     pub(crate) fn of(&mut self, header: &BatchHeader, batch: &[u8]) -> (Fate, Option<bool>) {
         let (producer, last) = (header.producer_id.0, header.last_offset());
         let (begun, later) = self
@@ -190,7 +190,7 @@ impl<'a> Fates<'a> {
     }
 }
 
-/// Shows the records of a batch; breaks with the offset to go on from.
+/// Shows the records of a batch; breaks with the offset to resume from.
 fn records(
     batch: &Batch,
     look: &Look,

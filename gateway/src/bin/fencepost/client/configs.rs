@@ -18,13 +18,13 @@ const OF_BROKER: i8 = 4;
 const OF_GROUP: i8 = 32;
 /// The source of a config that was set on a group.
 const SET_ON_GROUP: i8 = 8;
-/// Resources in one request.
+/// Maximum number of resources per request.
 const AT_ONCE: usize = 500;
 
 /// The configs of one resource, by key.
 pub(crate) type Described = BTreeMap<String, Config>;
 
-/// Where a value comes from, in Kafka's words.
+/// Kafka's config source: where a value comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize)]
 pub(crate) enum Source {
     #[serde(rename = "DYNAMIC_TOPIC_CONFIG")]
@@ -72,7 +72,7 @@ impl Source {
 pub(crate) struct Config {
     pub(crate) topic: String,
     pub(crate) key: String,
-    /// Not there if it is a secret.
+    /// `None` for a sensitive config.
     pub(crate) value: Option<String>,
     pub(crate) source: Source,
     pub(crate) read_only: bool,

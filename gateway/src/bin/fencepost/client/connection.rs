@@ -25,7 +25,7 @@ pub(super) struct Connection {
     pub(super) address: String,
     stream: Either<TcpStream, Box<TlsStream<TcpStream>>>,
     next_correlation_id: i32,
-    /// Versions that the broker knows, by api key.
+    /// The version range that the broker supports, by API key.
     pub(super) versions: BTreeMap<i16, (i16, i16)>,
 }
 
@@ -44,7 +44,7 @@ impl Connection {
             next_correlation_id: 0,
             versions: BTreeMap::new(),
         };
-        // Version 0 is answered by every broker, with every key.
+        // Every broker supports version 0, and its response lists every API key.
         let answer = connection.call(&ApiVersionsRequest::default(), 0).await?;
         check(answer.error_code, || format!("ApiVersions to {address}"))?;
         connection.versions = answer
@@ -61,7 +61,7 @@ impl Connection {
         Ok(connection)
     }
 
-    /// The newest version of an api that both sides know.
+    /// The newest version of an API that both sides support, up to `most`.
     pub(super) fn version<R: Request>(&self, most: i16) -> Result<i16, Failure> {
         let address = &self.address;
         let ours = <R as Message>::VERSIONS;

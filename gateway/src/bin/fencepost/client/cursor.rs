@@ -32,7 +32,7 @@ pub(crate) struct Entry {
     pub(crate) is_aborted: bool,
 }
 
-/// A hash of several fields, which tells null from empty.
+/// A hash of several fields that distinguishes null from empty.
 pub(crate) fn hash<'a>(fields: impl IntoIterator<Item = Option<&'a [u8]>>) -> u128 {
     fields.into_iter().fold(0, |before: u128, field| {
         let both = [before, field.map_or(0, XxHash3_128::oneshot)].map(u128::to_le_bytes);
@@ -72,7 +72,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// The next record, also if it was aborted.
+    /// The next record, even if it was aborted.
     pub(crate) async fn next(&mut self) -> Result<Option<Entry>, Failure> {
         while self.entries.is_empty() {
             self.fetch().await?;

@@ -1,4 +1,4 @@
-//! Offsets of logs by time, start and end: ListOffsets.
+//! ListOffsets: looks up start offsets, end offsets and offsets by timestamp.
 
 use std::collections::BTreeMap;
 
@@ -36,8 +36,8 @@ impl Isolation {
     }
 }
 
-/// The offset at a time (or [`EARLIEST`], [`LATEST`]) of each place; `None` where no record is so
-/// late.
+/// The offset of each partition at a timestamp (or [`EARLIEST`], [`LATEST`]); `None` if the
+/// partition has no record at or after it.
 pub(crate) async fn at(
     client: &mut Client,
     leaders: &BTreeMap<Place, String>,
@@ -59,7 +59,7 @@ pub(crate) async fn at(
     offsets.collect()
 }
 
-/// The same as a reader of `isolation` sees it, with the error code of each place.
+/// Like [`at`], but with an isolation level, and returns each partition's error code.
 pub(crate) async fn ask(
     client: &mut Client,
     leaders: &BTreeMap<Place, String>,
@@ -95,7 +95,7 @@ pub(crate) async fn ask(
             .with_replica_id(BrokerId(-1))
             .with_topics(topics);
         let build = |version| {
-            // Before, every reader sees everything.
+            // Versions before 2 have no isolation level.
             let level = if version >= 2 { isolation.level() } else { 0 };
             request.with_isolation_level(level)
         };

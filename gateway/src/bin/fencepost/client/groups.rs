@@ -20,11 +20,11 @@ use super::topics::{Place, text};
 use super::{Client, Key};
 use crate::output::{Failure, check};
 
-/// GROUP_ID_NOT_FOUND, as DescribeGroups v6 says it.
+/// `GROUP_ID_NOT_FOUND`, which DescribeGroups v6 returns for an unknown group.
 const NOT_FOUND: i16 = 69;
 /// UNSUPPORTED_VERSION, from a broker whose `group.version` is 0.
 const PROTOCOL_OFF: i16 = 35;
-/// Versions by which topics have names: later ones have ids.
+/// The last version that identifies topics by name; later ones use topic IDs.
 const COMMIT_BY_NAME: i16 = 9;
 
 /// A group of either type as its coordinator sees it. A missing one is in state Dead.
@@ -79,7 +79,7 @@ async fn describe_consumers(
                 .with_partitions(it.partitions)
         });
         let assignment = ConsumerProtocolAssignment::default();
-        // Version 0 comes first. What was just decoded can be encoded.
+        // The assignment starts with its version, 0. Encoding freshly decoded data cannot fail.
         let mut bytes = vec![0, 0];
         (assignment
             .with_assigned_partitions(topics.collect())
@@ -104,7 +104,7 @@ async fn describe_consumers(
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Committed {
     pub(crate) offset: i64,
-    /// Leader epoch of the record before it, where the group said it.
+    /// Leader epoch of the preceding record, if the group committed one.
     pub(crate) leader_epoch: Option<i32>,
     pub(crate) metadata: String,
 }
@@ -167,8 +167,8 @@ fn fetch_code(answer: &OffsetFetchResponse) -> i16 {
     group.unwrap_or(answer.error_code)
 }
 
-/// Commits offsets for a group without members; the partitions whose offset was refused, with the
-/// code of each.
+/// Commits offsets for a group without members. Returns the rejected partitions with their error
+/// codes.
 pub(crate) async fn commit(
     client: &mut Client,
     group: &str,
@@ -233,7 +233,7 @@ pub(crate) struct Listed {
     pub(crate) protocol_type: String,
 }
 
-/// Groups of every broker: each knows its own only.
+/// Lists the groups of every broker, because each returns only those that it coordinates.
 pub(crate) async fn list(
     client: &mut Client,
     states: &[String],

@@ -22,7 +22,7 @@ use crate::output::Failure;
 /// Longest response that is read, bytes.
 const ANSWER_LEN_MAX: u64 = 8 << 20;
 
-/// An answer.
+/// An HTTP response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Answer {
     /// HTTP's status code.
@@ -40,12 +40,12 @@ impl Answer {
     }
 }
 
-/// What `address` answers to a GET of `path`, within `patience`.
+/// Sends a GET for `path` to `address`, with `patience` as the timeout.
 pub(crate) async fn get(address: &str, path: &str, patience: Duration) -> Result<Answer, Failure> {
     send(address, Request::get(path), String::new(), patience).await
 }
 
-/// The same for any request.
+/// Like [`get`], for any request.
 pub(crate) async fn send(
     address: &str,
     head: Builder,

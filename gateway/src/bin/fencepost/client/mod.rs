@@ -1,6 +1,6 @@
-//! The Kafka client of the command line: one request at a time, each at the newest version that
-//! both sides know, to the broker that it is meant for.
-//! Requests that several commands share belong here, and so does the client of the admin port.
+//! The Kafka client of the command line. It sends one request at a time, at the newest version that
+//! both sides support. Requests that several commands share belong here, and so does the admin API
+//! client.
 
 pub(crate) mod acls;
 pub(crate) mod admin;
@@ -33,7 +33,7 @@ use self::security::Security;
 use crate::output::{Failure, check};
 
 pub(crate) const CLIENT_ID: &str = "fencepost";
-/// Between two tries of what a broker says will pass.
+/// The backoff after a retriable error.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The default of `--timeout`.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,15 +41,15 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const LOADING: i16 = 14;
 /// COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR.
 const COORDINATOR_MOVES: [i16; 3] = [LOADING, 15, 16];
-/// CONCURRENT_TRANSACTIONS: the one before is not finished.
+/// CONCURRENT_TRANSACTIONS: the previous transaction is still completing.
 const NOT_FINISHED: i16 = 51;
 
-/// Whether Kafka says that an error passes by itself.
+/// Whether Kafka defines this error code as retriable.
 pub(crate) fn passes(code: i16) -> bool {
     ResponseError::try_from_code(code).is_some_and(|error| error.is_retriable())
 }
 
-/// What a coordinator is asked for.
+/// A coordinator key, as in FindCoordinator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Key<'a> {
     /// A consumer group.
@@ -71,7 +71,7 @@ impl Key<'_> {
         }
     }
 
-    /// Whether an error passes by itself.
+    /// Whether this error code is retriable for this key type.
     fn passes(self, code: i16) -> bool {
         let finishes = matches!(self, Self::Transaction(_)) && code == NOT_FINISHED;
         finishes || COORDINATOR_MOVES.contains(&code)
@@ -103,7 +103,7 @@ pub(crate) struct Connect {
 }
 
 impl Connect {
-    /// A broker, and how long to wait for it, in milliseconds.
+    /// Options for connecting to `address`, with a timeout in milliseconds.
     pub(crate) fn to(address: &str, security: Option<&Security>, timeout: u64) -> Self {
         Self {
             bootstrap_server: Some(address.to_owned()),
@@ -134,7 +134,7 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// A client that has not connected yet. To be made on a tokio runtime.
+    /// A client that has not connected yet. Must be called on a tokio runtime.
     pub(crate) fn new(connect: &Connect) -> Self {
         let security = connect.command_config.clone().unwrap_or_default();
         let listed = connect
@@ -175,8 +175,8 @@ impl Client {
         }
     }
 
-    /// Asks the broker at `address` (or a bootstrap broker, for `None`) what `build` makes for the
-    /// version that is spoken.
+    /// Sends a request to the broker at `address` (or a bootstrap broker, for `None`). `build`
+    /// creates the request for the negotiated version.
     pub(crate) async fn call<R: Request>(
         &mut self,
         address: Option<&str>,
@@ -185,7 +185,7 @@ impl Client {
         self.call_upto(address, i16::MAX, build).await
     }
 
-    /// The same at no version above `max`.
+    /// Like [`Self::call`], but limits the version to `max`.
     pub(crate) async fn call_upto<R: Request>(
         &mut self,
         address: Option<&str>,
@@ -204,13 +204,13 @@ impl Client {
         };
         let answer = within(&clock, patience, &address, answer).await;
         if answer.is_err() {
-            // A late answer would be taken for the next one.
+            // A late response would be mistaken for the response to the next request.
             self.connections.remove(&address);
         }
         answer
     }
 
-    /// What the cluster says of itself and of the topics asked for.
+    /// Sends a Metadata request.
     pub(crate) async fn metadata(
         &mut self,
         build: impl FnOnce(i16) -> MetadataRequest,
@@ -218,17 +218,17 @@ impl Client {
         self.call(None, build).await
     }
 
-    /// Time, as the client sees it: milliseconds since the epoch.
+    /// The client's wall-clock time, in milliseconds since the Unix epoch.
     pub(crate) fn now_ms(&self) -> i64 {
         self.clock.wall_ms()
     }
 
-    /// Time that only goes on.
+    /// The client's monotonic time.
     pub(crate) fn monotonic(&self) -> Duration {
         self.clock.monotonic()
     }
 
-    /// How long one answer may take.
+    /// The timeout of one request.
     pub(crate) fn patience(&self) -> Duration {
         self.patience
     }
@@ -244,12 +244,12 @@ impl Client {
         i32::try_from(self.patience.as_millis()).unwrap_or(i32::MAX)
     }
 
-    /// Waits, before something is tried again.
+    /// Sleeps before a retry.
     pub(crate) async fn pause(&self, time: Duration) {
         self.clock.sleep(time).await;
     }
 
-    /// Versions that the broker at `address` knows, by api key. Connects to it.
+    /// Connects to the broker at `address` and returns its supported versions, by API key.
     pub(crate) async fn versions(
         &mut self,
         address: &str,
@@ -259,7 +259,7 @@ impl Client {
         within(&clock, patience, address, connected).await
     }
 
-    /// Address of every broker, by its number.
+    /// The address of every broker, by node ID.
     pub(crate) async fn brokers(&mut self) -> Result<BTreeMap<i32, String>, Failure> {
         let metadata = self
             .metadata(|_| MetadataRequest::default().with_topics(Some(Vec::new())))
@@ -271,8 +271,8 @@ impl Client {
         Ok(addresses.collect())
     }
 
-    /// Number and address of a coordinator. Asks again while there is none yet: Kafka makes the
-    /// topic behind the first one only when it is asked for.
+    /// The node ID and address of a coordinator. Retries while there is none, because Kafka creates
+    /// the coordinator's internal topic on first use.
     pub(crate) async fn coordinator(&mut self, key: Key<'_>) -> Result<(i32, String), Failure> {
         let late = self.monotonic() + self.patience;
         loop {
@@ -289,7 +289,7 @@ impl Client {
         let answer = self
             .call(None, |version| {
                 let request = FindCoordinatorRequest::default();
-                // Version 0 has groups only, and no field to say so.
+                // Version 0 supports only groups and has no key type field.
                 let request = match key {
                     Key::Group(_) => request,
                     Key::Transaction(_) => request.with_key_type(key.kind()),
@@ -308,8 +308,8 @@ impl Client {
         Ok((code, node.0, format!("{}:{port}", host.as_str())))
     }
 
-    /// Asks a coordinator, again while `code` finds that it is moving or loading, or that a
-    /// transaction is not finished.
+    /// Sends a request to a coordinator. Retries while the error that `code` extracts means that
+    /// the coordinator is moving or loading, or that a transaction is still completing.
     pub(crate) async fn call_coordinator<R: Request>(
         &mut self,
         key: Key<'_>,
@@ -319,7 +319,7 @@ impl Client {
         self.call_coordinator_upto(key, i16::MAX, build, code).await
     }
 
-    /// The same at no version above `max`.
+    /// Like [`Self::call_coordinator`], but limits the version to `max`.
     pub(crate) async fn call_coordinator_upto<R: Request>(
         &mut self,
         key: Key<'_>,
@@ -342,7 +342,8 @@ impl Client {
         within(&clock, patience, &what, again).await
     }
 
-    /// Asks a broker about all that it coordinates, again while `code` finds that it is loading.
+    /// Sends a request to a broker, and retries while `code` extracts `COORDINATOR_LOAD_IN_PROGRESS
+    /// (14)`.
     pub(crate) async fn call_loaded<R: Request>(
         &mut self,
         address: &str,
@@ -397,7 +398,7 @@ impl Client {
     }
 }
 
-/// Kafka's clients take the form of `advertised.listeners` too.
+/// Splits a broker list. Like Kafka's clients, accepts the `advertised.listeners` format too.
 fn split_addresses(list: &str) -> Vec<String> {
     let addresses = list.split([',', ' ', '\t']).filter(|it| !it.is_empty());
     let bare = addresses.map(|address| address.split_once("://").map_or(address, |it| it.1));
@@ -413,7 +414,7 @@ async fn within<T>(
     let late = clock.sleep(patience);
     tokio::select! {
         biased;
-        // On the heap: answers of some apis are large.
+        // Boxed, because some responses are large.
         answer = Box::pin(answer) => answer,
         () = late => Err(Failure::TimedOut(format!("{what}: no response within {patience:?}"))),
     }

@@ -1,4 +1,5 @@
-//! A cluster that is used for a long time. Requests follow leaders and outlast failovers.
+//! A cluster client for long-running commands. Requests follow leader changes and survive
+//! failovers.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -56,9 +57,9 @@ pub(crate) struct Fetched {
 }
 
 impl Fetched {
-    /// Whether it has no records, although there was no error and no throttling. This does not
-    /// prove that there are none: a broker also responds so when tiered storage is slow, and then
-    /// for the other partitions of the request too.
+    /// Whether it has no records, although there was no error and no throttling. Records may still
+    /// exist: a broker also responds this way when tiered storage is slow, even for the other
+    /// partitions of the request.
     pub(crate) fn is_empty(&self) -> bool {
         let records = self.data.records.as_ref();
         !self.is_throttled && self.data.error_code == 0 && records.is_none_or(Bytes::is_empty)
@@ -81,7 +82,7 @@ impl Remote {
         remote.refresh_once().await.map(|()| remote)
     }
 
-    /// The same cluster through connections of its own.
+    /// Another client of the same cluster, with its own connections.
     pub(crate) fn fork(&self) -> Self {
         Self {
             client: self.client.fork(),
@@ -113,7 +114,7 @@ impl Remote {
         Ok(())
     }
 
-    /// Until when requests are retried: long enough for one that timed out to get another chance.
+    /// The retry deadline. It allows another attempt after a request has timed out.
     pub(crate) fn deadline(&self) -> Duration {
         self.client.monotonic() + self.client.patience() * 3 / 2
     }
@@ -136,7 +137,7 @@ impl Remote {
         }
     }
 
-    /// Asks the leaders of `places`, and retries the partitions that fail for a passing reason.
+    /// Sends requests to the leaders of `places`, and retries the partitions with retriable errors.
     async fn each<T>(
         &mut self,
         mut places: Vec<&Place>,
@@ -197,7 +198,8 @@ impl Remote {
         }
     }
 
-    /// Has an outcome for every place.
+    /// The log start offset, last stable offset and high watermark, or a failure, for every
+    /// partition.
     pub(crate) async fn bounds<'a>(
         &mut self,
         places: impl IntoIterator<Item = &'a Place>,
@@ -208,7 +210,7 @@ impl Remote {
                 .map(|place| ((*place).clone(), leader.to_owned()))
                 .collect();
             let mut found = Vec::new();
-            // In this order, none can have overtaken the next.
+            // This order keeps start <= stable <= end while the offsets advance.
             for (time, isolation) in [
                 (EARLIEST, Isolation::ReadUncommitted),
                 (LATEST, Isolation::ReadCommitted),
@@ -263,7 +265,7 @@ impl Remote {
         self.fetch_within(wait_ms, wanted, isolation).await
     }
 
-    /// The same for one partition; `None` if the response omits it.
+    /// Fetches stored records of one partition; `None` if the response omits it.
     pub(crate) async fn fetch_one(
         &mut self,
         place: &Place,
@@ -392,7 +394,7 @@ fn newest(cluster: &Cluster, places: &[&Place]) -> i16 {
     if has_ids { i16::MAX } else { BY_ID - 1 }
 }
 
-/// Runs of partitions of one topic, with its name or its id, as `version` wants.
+/// Groups consecutive partitions by topic, identified by name or ID as `version` requires.
 fn by_topic<'a>(
     cluster: &'a Cluster,
     places: &'a [&'a Place],

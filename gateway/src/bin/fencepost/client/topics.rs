@@ -13,27 +13,27 @@ use crate::output::{Failure, check};
 /// Topic and partition.
 pub(crate) type Place = (String, i32);
 
-/// Who has a partition.
+/// The leader and replicas of a partition.
 #[derive(Debug, Clone)]
 pub(crate) struct Held {
-    /// Number of its leader; negative if there is none.
+    /// Node ID of the leader; negative if there is none.
     pub(crate) leader: i32,
-    /// Which reign of it this is; negative if it is not known.
+    /// The leader epoch; negative if it is unknown.
     pub(crate) leader_epoch: i32,
-    /// Numbers of the brokers that have a replica.
+    /// Node IDs of the replicas.
     pub(crate) replicas: Vec<i32>,
-    /// Numbers of those that have all of it.
+    /// Node IDs of the in-sync replicas.
     pub(crate) in_sync: Vec<i32>,
 }
 
-/// What is said of a topic as a whole.
+/// Topic-level metadata.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Named {
     /// Kafka's error code; 0 for none.
     pub(crate) code: i16,
-    /// Its id; zero where topics have none.
+    /// The topic ID; zero if the cluster has no topic IDs.
     pub(crate) id: Uuid,
-    /// Whether it is the cluster's own.
+    /// Whether it is an internal topic.
     pub(crate) is_internal: bool,
 }
 
@@ -42,19 +42,19 @@ pub(crate) struct Named {
 pub(crate) struct Cluster {
     /// The cluster id; empty if it has none.
     pub(crate) id: String,
-    /// Addresses of the brokers by their numbers.
+    /// Broker addresses by node ID.
     pub(crate) brokers: BTreeMap<i32, String>,
-    /// The topics that were asked for.
+    /// The requested topics.
     pub(crate) topics: BTreeMap<String, Named>,
     /// Their partitions.
     pub(crate) partitions: BTreeMap<Place, Held>,
 }
 
 impl Cluster {
-    /// Brokers, and the partitions of `topics` (of all topics, for `None`).
+    /// Requests the brokers, and the partitions of `topics` (of all topics, for `None`).
     ///
     /// # Errors
-    /// If one of the topics is not there, or not as it should be.
+    /// If the request fails, or a topic has an error code, for example because it does not exist.
     pub(crate) async fn ask(
         client: &mut Client,
         topics: Option<&[String]>,
@@ -66,8 +66,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// The same, whatever the cluster says of a topic; if `create`, topics that are not there are
-    /// made where the cluster does that.
+    /// Like [`Self::ask`], but does not fail on topic errors. `create` allows automatic topic
+    /// creation.
     pub(crate) async fn look(
         client: &mut Client,
         topics: Option<&[String]>,
@@ -157,7 +157,7 @@ impl Cluster {
         address.ok_or_else(|| Failure::Refused(format!("broker {id} is not in the cluster")))
     }
 
-    /// Addresses of the leaders; partitions without one are not there.
+    /// Addresses of the leaders; partitions without one are omitted.
     pub(crate) fn leaders(&self) -> BTreeMap<Place, String> {
         let led = self.partitions.iter().filter_map(|(place, held)| {
             let address = self.brokers.get(&held.leader)?;
@@ -188,7 +188,7 @@ pub(crate) fn omitted((topic, partition): &Place) -> Failure {
     ))
 }
 
-/// A string of the wire.
+/// Converts a string to the protocol's string type.
 pub(crate) fn text(value: &str) -> StrBytes {
     StrBytes::from_string(value.to_owned())
 }

@@ -1,10 +1,10 @@
-//! Bytes of records, as people write and read them.
+//! Converts record bytes to and from text.
 
 use std::fmt::Write as _;
 
 use serde_json::{Map, Value};
 
-/// Puts bytes in: text as it is, anything else in hexadecimal under a name that says so.
+/// Inserts `bytes` under `name` if they are UTF-8 or null, else in hexadecimal under `{name}Hex`.
 pub(crate) fn put(into: &mut Map<String, Value>, name: &str, bytes: Option<&[u8]>) {
     match bytes.map(std::str::from_utf8) {
         None => drop(into.insert(name.to_owned(), Value::Null)),
@@ -16,7 +16,7 @@ pub(crate) fn put(into: &mut Map<String, Value>, name: &str, bytes: Option<&[u8]
     }
 }
 
-/// Two digits a byte.
+/// Encodes `bytes` in hexadecimal.
 pub(crate) fn hex(bytes: &[u8]) -> String {
     let mut digits = String::with_capacity(2 * bytes.len());
     for byte in bytes {
@@ -26,10 +26,10 @@ pub(crate) fn hex(bytes: &[u8]) -> String {
     digits
 }
 
-/// What a text means in which `\n`, `\r`, `\t`, `\0`, `\\` and `\xNN` stand for bytes.
+/// Decodes the escapes `\n`, `\r`, `\t`, `\0`, `\\` and `\xNN`.
 ///
 /// # Errors
-/// What is wrong with it.
+/// If an escape is invalid.
 pub(crate) fn unescape(text: &str) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text;
@@ -64,7 +64,7 @@ pub(crate) fn unescape(text: &str) -> Result<Vec<u8>, String> {
     Ok(bytes)
 }
 
-/// What stands between two records, or between a key and a value.
+/// The delimiter between two records, or between a key and a value.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Delimiter(pub(crate) Vec<u8>);
 

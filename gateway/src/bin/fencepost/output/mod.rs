@@ -1,7 +1,7 @@
-//! What a command prints, and how it ends.
+//! Output formats, error reporting and exit codes of commands.
 //!
-//! Exit codes of all commands but `serve`: 0 done; 1 a finding, or refused by the broker; 2 a wrong
-//! argument; 3 the broker can't be reached; 4 no answer in time, or an inconclusive check.
+//! Exit codes of all commands but `serve`: 0 success; 1 a finding, or rejected by the broker; 2 an
+//! invalid argument; 3 the broker is unreachable; 4 a timeout, or an inconclusive check.
 
 pub(crate) mod bytes;
 
@@ -33,10 +33,10 @@ pub(crate) enum Format {
     Help,
 }
 
-/// Why a command did not do what it was asked to.
+/// Why a command failed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Failure {
-    /// The broker refused, or what was found is not as it should be.
+    /// The broker rejected a request, or a check found a problem.
     #[error("{0}")]
     Refused(String),
     /// Findings in a store, on several lines.
@@ -45,16 +45,16 @@ pub(crate) enum Failure {
     /// The arguments contradict each other.
     #[error("{0}")]
     Usage(String),
-    /// No connection, or it broke.
+    /// The connection failed or was lost.
     #[error("{0}")]
     Unreachable(String),
-    /// No answer in time.
+    /// A request timed out.
     #[error("{0}")]
     TimedOut(String),
     /// A check could neither pass nor fail.
     #[error("{0}")]
     Inconclusive(String),
-    /// Something was found or done all the same, and is printed.
+    /// The command failed, but has output to print.
     #[error("{why}")]
     Partly {
         /// The output.
@@ -65,7 +65,7 @@ pub(crate) enum Failure {
 }
 
 impl Failure {
-    /// This failure, with output that is worth printing all the same.
+    /// Attaches output to print despite this failure.
     pub(crate) fn after(self, output: String) -> Self {
         Self::Partly {
             output,
@@ -73,12 +73,12 @@ impl Failure {
         }
     }
 
-    /// Whether it would be the same for anything else that is asked.
+    /// Whether this is a connection failure or timeout, which would affect other requests too.
     pub(crate) fn is_of_the_connection(&self) -> bool {
         matches!(self, Self::Unreachable(_) | Self::TimedOut(_))
     }
 
-    /// Whether [`check`] made it of this error.
+    /// Whether [`check`] created this failure from `error`.
     pub(crate) fn is(&self, error: ResponseError) -> bool {
         let (name, code) = (gateway::metrics::error_name(error.code()), error.code());
         matches!(self, Self::Refused(text) if text.contains(&format!(": {name} ({code})")))
@@ -103,7 +103,7 @@ impl Failure {
     }
 }
 
-/// Kafka's error code as a failure; `what` was asked for.
+/// Converts a Kafka error code to a failure. `what` describes the request.
 pub(crate) fn check(code: i16, what: impl FnOnce() -> String) -> Result<(), Failure> {
     match ResponseError::try_from_code(code) {
         None => Ok(()),
@@ -125,7 +125,7 @@ pub(crate) fn check(code: i16, what: impl FnOnce() -> String) -> Result<(), Fail
     }
 }
 
-/// The same with what the broker says about it.
+/// Like [`check`], but includes the broker's error message.
 pub(crate) fn check_said(
     code: i16,
     message: Option<&StrBytes>,
@@ -133,7 +133,8 @@ pub(crate) fn check_said(
 ) -> Result<(), Failure> {
     let said = message.map(StrBytes::as_str).unwrap_or_default();
     check(code, what).map_err(|failure| match failure {
-        // The broker's own words replace the general advice. A single word repeats the code.
+        // The broker's message replaces the generic advice, unless it is a single word, which only
+        // repeats the error code.
         Failure::Refused(text) if said.contains(' ') => {
             let end = format!("({code})");
             let head = text.rsplit_once(&end).map_or(&*text, |(head, _)| head);
@@ -143,7 +144,7 @@ pub(crate) fn check_said(
     })
 }
 
-/// Blanks between two columns.
+/// Spaces between two columns.
 const GAP: usize = 2;
 
 /// Rows of one kind, printable in every format.
@@ -152,9 +153,9 @@ pub(crate) trait Row: Serialize + Default {
     const HEADINGS: &'static [&'static str];
     /// Cells in the order of the headings.
     fn cells(&self) -> Vec<String>;
-    /// Headings that only the wide table has, behind the others.
+    /// Extra headings that the wide table appends.
     const WIDE: &'static [&'static str] = &[];
-    /// Cells below those.
+    /// Cells for the extra headings.
     fn wide_cells(&self) -> Vec<String> {
         Vec::new()
     }
@@ -178,7 +179,7 @@ pub(crate) fn render<R: Row>(rows: &[R], format: Format) -> Result<String, Failu
     }
 }
 
-/// What rows of a kind have in every format.
+/// Lists the fields and columns of `R` in each format.
 pub(crate) fn help<R: Row>() -> Result<String, Failure> {
     let row = serde_json::to_value(R::default());
     let row = row.map_err(|error| Failure::Refused(error.to_string()))?;
@@ -191,7 +192,7 @@ pub(crate) fn help<R: Row>() -> Result<String, Failure> {
     Ok(text)
 }
 
-/// The fields of something, one a line.
+/// Lists the fields of a JSON object and their types, one per line.
 pub(crate) fn schema(what: &str, of: &Value) -> String {
     let mut text = format!("{what}\n");
     let fields = of.as_object().into_iter().flatten();
@@ -209,7 +210,7 @@ pub(crate) fn schema(what: &str, of: &Value) -> String {
     text
 }
 
-/// One document that is no list of rows; as JSON where a table is asked for.
+/// Renders a single document. The table formats fall back to JSON.
 pub(crate) fn document(value: &Value, format: Format) -> Result<String, Failure> {
     match format {
         Format::Help => Ok(schema("one document", value)),
@@ -269,7 +270,7 @@ fn escape_except(text: &str, kept: &[char]) -> String {
     out
 }
 
-/// A cell of something that may not be there.
+/// Formats an optional value as a cell, with a dash for `None`.
 pub(crate) fn or_dash<T: ToString>(value: Option<T>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
@@ -297,7 +298,7 @@ impl Serialize for QuotedStrings<'_> {
     }
 }
 
-/// Prints the outcome of a command and makes its exit code.
+/// Prints the outcome of a command and returns its exit code.
 pub(crate) fn finish(outcome: Result<String, Failure>) -> ExitCode {
     let (output, failure) = match outcome {
         Ok(output) => (output, None),
@@ -305,7 +306,7 @@ pub(crate) fn finish(outcome: Result<String, Failure>) -> ExitCode {
         Err(failure) => (String::new(), Some(failure)),
     };
     if let Some(failure) = failure.as_ref().filter(|_| output.is_empty()) {
-        // Without a word to the output: a thread that was left behind may be writing there.
+        // Do not lock standard output: an abandoned thread may still be writing to it.
         failure.print();
         return ExitCode::from(failure.code());
     }
@@ -324,7 +325,7 @@ pub(crate) fn finish(outcome: Result<String, Failure>) -> ExitCode {
     }
     match written {
         Ok(()) => ExitCode::SUCCESS,
-        // Whoever read the output has seen enough.
+        // The reader closed the pipe, as `head` does.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
         Err(error) => {
             complain(&format!("failed to write to standard output: {error}"));
@@ -333,10 +334,10 @@ pub(crate) fn finish(outcome: Result<String, Failure>) -> ExitCode {
     }
 }
 
-/// Separates several complaints in one text.
+/// Separates several error messages in one string.
 pub(crate) const NEXT_COMPLAINT: &str = "\nfencepost: ";
 
-/// Says on standard error what went wrong.
+/// Prints an error on standard error.
 pub(crate) fn complain(what: &dyn std::fmt::Display) {
     let lines: Vec<String> = what
         .to_string()
@@ -348,7 +349,7 @@ pub(crate) fn complain(what: &dyn std::fmt::Display) {
 
 fn print_error(text: &str) {
     let line = format!("fencepost: {text}\n");
-    // Where even that cannot be written, the exit code still says it.
+    // If this write fails, the exit code still reports the failure.
     let mut stderr = io::stderr().lock();
     stderr.write_all(line.as_bytes()).unwrap_or_default();
 }

@@ -1,4 +1,4 @@
-//! What a person wants to know of a broker that has just started.
+//! The startup banner.
 
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
@@ -11,7 +11,7 @@ use super::logging;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Shows the banner on standard error; in a log for machines it is one line of that log.
+/// Prints the banner on standard error, or as one log line if the log is machine-readable.
 pub(crate) fn show(config: &Config, addresses: &Addresses) {
     if logging::is_for_machines(config) {
         let listeners = addresses.listeners.iter();
@@ -31,7 +31,7 @@ pub(crate) fn show(config: &Config, addresses: &Addresses) {
         );
         return;
     }
-    // Nothing depends on it.
+    // The banner is informational, so a failed write is ignored.
     let banner = text(config, addresses);
     io::stderr()
         .write_all(banner.as_bytes())

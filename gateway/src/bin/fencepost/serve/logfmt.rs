@@ -1,4 +1,4 @@
-//! Log lines of `key=value`, as Heroku began and log collectors read.
+//! The logfmt log format: lines of `key=value` pairs.
 
 use std::fmt::{self, Debug};
 
@@ -9,7 +9,7 @@ use tracing_subscriber::fmt::format::{FormatEvent, FormatFields, Writer};
 use tracing_subscriber::fmt::time::{self, FormatTime};
 use tracing_subscriber::registry::LookupSpan;
 
-/// The format.
+/// Formats log events as logfmt.
 pub(crate) struct Logfmt;
 
 impl<S, N> FormatEvent<S, N> for Logfmt
@@ -66,7 +66,7 @@ impl Fields<'_> {
     }
 }
 
-/// A value that ends where a reader thinks that it does.
+/// Quotes and escapes a value if a logfmt parser could otherwise misread it.
 fn quoted(value: &str) -> String {
     let plain = |c: char| !c.is_whitespace() && !c.is_control() && !matches!(c, '"' | '=' | '\\');
     if !value.is_empty() && value.chars().all(plain) {

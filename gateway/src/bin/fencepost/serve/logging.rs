@@ -13,7 +13,7 @@ use super::logfmt::Logfmt;
 use super::targets::with_current_paths;
 use crate::output::printable;
 
-/// Whether lines are for machines.
+/// Whether the log format is machine-readable.
 pub(crate) fn is_for_machines(config: &Config) -> bool {
     match config.log_format {
         LogFormat::Json | LogFormat::Logfmt => true,
@@ -22,14 +22,14 @@ pub(crate) fn is_for_machines(config: &Config) -> bool {
     }
 }
 
-/// What is logged.
+/// Parses the configured log filter.
 ///
 /// # Errors
-/// If the filter is none.
+/// If the filter is invalid.
 pub(crate) fn filter(config: &Config, settings: &Settings) -> Result<EnvFilter, ConfigError> {
     let refuse = |why: String| settings.refuse("logging.filter", why);
-    // The parser takes any word for the name of a target: a level that is misspelt would silence
-    // all others.
+    // The parser accepts any word as a target name, so a misspelled level would silence all other
+    // targets.
     let words = config.log_filter.split(',').map(str::trim);
     let mut alone = words.filter(|word| !word.is_empty() && !word.contains(['=', '[', ':']));
     if let Some(word) = alone.find(|word| word.parse::<LevelFilter>().is_err()) {
@@ -40,16 +40,16 @@ pub(crate) fn filter(config: &Config, settings: &Settings) -> Result<EnvFilter, 
         .map_err(|error| refuse(format!("a valid log filter ({error})")))
 }
 
-/// Starts logging. To be called once.
+/// Starts logging. Call this only once.
 ///
 /// # Errors
-/// If the filter is none.
+/// If the filter is invalid.
 pub(crate) fn start(config: &Config, settings: &Settings) -> Result<(), ConfigError> {
     let filter = filter(config, settings)?;
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        // It would complain on the same standard error, and panic where that can't be written:
-        // a full disk must cost lines only.
+        // Internal errors also go to standard error, and panic if that write fails. A full disk
+        // must only lose log lines.
         .log_internal_errors(false)
         .with_writer(io::stderr);
     if config.log_format == LogFormat::Logfmt {

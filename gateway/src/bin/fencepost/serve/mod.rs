@@ -1,8 +1,7 @@
-//! `fencepost serve`: what surrounds a running broker. Log output, the banner, signals and the
-//! broker's exit code belong here.
+//! `fencepost serve`: runs a broker, and handles its logging, banner, signals and exit code.
 //!
-//! Exit codes: 0 after an orderly shutdown; 1 if the broker failed to start or was taken over; 2
-//! for a wrong argument or configuration.
+//! Exit codes: 0 after a clean shutdown; 1 if the broker failed to start or was taken over; 2 for
+//! an invalid argument or configuration.
 
 mod banner;
 mod logfmt;
@@ -61,8 +60,8 @@ fn serve(config: Config, print_addresses: bool) -> ExitCode {
     match runtime {
         Ok(runtime) => {
             let code = runtime.block_on(run_gateway(config, print_addresses).boxed_local());
-            // What still waits on threads of its own, such as for space on a full disk, would panic
-            // once its timers are gone; the process ends in a moment.
+            // Threads that are still waiting, for example for disk space, would panic if the
+            // runtime's timers were dropped. The process is about to exit anyway.
             std::mem::forget(runtime);
             code
         }
@@ -73,7 +72,8 @@ fn serve(config: Config, print_addresses: bool) -> ExitCode {
     }
 }
 
-/// A connection is a file: the soft limit, often 1024, becomes the hard one, as in a JVM.
+/// Raises the soft open-file limit (often 1024) to the hard limit, as a JVM does. Each connection
+/// needs a file descriptor.
 fn open_as_many_files_as_allowed() {
     /// `OPEN_MAX` of macOS, which may reject its own hard limit of infinity.
     const FALLBACK: u64 = 10_240;
@@ -86,7 +86,7 @@ fn open_as_many_files_as_allowed() {
 }
 
 async fn run_gateway(config: Config, print_addresses: bool) -> ExitCode {
-    // Before anything is claimed: a signal during the start must not be lost.
+    // Install the handlers first, so that a signal during startup is not lost.
     let mut signals = match BrokerSignals::new() {
         Ok(signals) => signals,
         Err(error) => {
@@ -135,7 +135,7 @@ async fn run_gateway(config: Config, print_addresses: bool) -> ExitCode {
     }
 }
 
-/// Signals of a broker: by some, which would end the process without a drain, it is only asked.
+/// The broker's signal handlers. Unhandled, SIGHUP and SIGUSR1 would kill it without a drain.
 struct BrokerSignals {
     ending: Signals,
     hang_up: Signal,
@@ -151,7 +151,8 @@ impl BrokerSignals {
         })
     }
 
-    /// The next one that ends it; others are answered in the log.
+    /// Waits for a termination signal and returns its name. SIGHUP and SIGUSR1 only write to the
+    /// log.
     async fn stop(&mut self, gateway: Option<&Gateway>) -> &'static str {
         loop {
             tokio::select! {
@@ -166,7 +167,7 @@ impl BrokerSignals {
     }
 }
 
-/// One line about what the broker is doing.
+/// Logs a one-line status summary.
 fn summarize(gateway: Option<&Gateway>) {
     let Some(gateway) = gateway else {
         tracing::info!("state: the broker is starting or shutting down");

@@ -11,7 +11,7 @@ use gateway::config::{parse_properties, read_text};
 use self::sasl::Sasl;
 pub(super) use self::tls::Tls;
 
-/// Keys that only librdkafka has. Its files know no escapes, so a backslash stays what it is.
+/// Keys that only librdkafka has. Its files have no escapes, so a backslash is literal.
 const LIBRDKAFKA_KEYS: [&str; 8] = [
     "sasl.mechanisms",
     "sasl.username",
