@@ -1,17 +1,17 @@
-//! Record batches of one partition, and which partition a key belongs to: pure.
+//! Builds record batches and maps keys to partitions. Does no I/O.
 
 use bytes::{BufMut, BytesMut};
 use store_adapter::batch::{Batch, BatchHeader};
 use store_adapter::ids::{ProducerEpoch, ProducerId, Sequence};
 use store_adapter::records::Records;
 
-/// Transactional.
+/// The transactional bit of the batch attributes.
 const ATTRIBUTE_TRANSACTIONAL: i16 = 0x10;
 
 /// Name and value of a header.
 pub(crate) type Header = (Vec<u8>, Option<Vec<u8>>);
 
-/// Records on their way into one batch.
+/// Records accumulated for one batch.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Pending {
     records: BytesMut,
@@ -26,7 +26,7 @@ pub(crate) struct Pending {
     max_timestamp: i64,
 }
 
-/// Who writes.
+/// The producer fields of a batch header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Producer {
     pub(crate) id: ProducerId,
@@ -96,7 +96,7 @@ impl Pending {
         Batch::assemble(header, &self.records)
     }
 
-    /// The first and the second half of the records; `None` of a single one.
+    /// Splits the records into two halves; `None` if there are fewer than two.
     pub(super) fn halves(&self, producer: Producer) -> Option<(Self, Self)> {
         if self.count < 2 {
             return None;
@@ -152,7 +152,7 @@ fn put_varint(out: &mut BytesMut, value: i64) {
     out.put_u8(low);
 }
 
-/// The partition of a key, as Kafka's producer has it: murmur2, without the sign.
+/// The partition of a key, as in Kafka's Java producer: murmur2 with the sign bit cleared.
 pub(crate) fn partition_of(key: &[u8], partitions: u32) -> u32 {
     (murmur2(key) & 0x7fff_ffff) % partitions.max(1)
 }

@@ -1,4 +1,4 @@
-//! Reads records from standard input or a file, on a thread of its own, as they come.
+//! Streams records from standard input or a file on a separate thread.
 
 use std::io::{self, Read};
 use std::sync::Arc;
@@ -8,19 +8,19 @@ use bytes::{Buf, Bytes, BytesMut};
 use store_adapter::runtime::Env;
 use tokio::sync::mpsc;
 
-/// Most bytes that are read at once.
+/// Maximum size of one read, in bytes.
 const READ_LEN: usize = 64 << 10;
-/// Longest record, bytes.
+/// Maximum size of a record, in bytes.
 const RECORD_LEN_MAX: usize = 32 << 20;
-/// Parts of the input that wait to be sent.
+/// Maximum number of queued [`Part`]s.
 const WAITING: usize = 4;
 
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
-/// Records in order.
+/// A chunk of consecutive input records, or an input error.
 pub(super) type Part = Result<Vec<Bytes>, String>;
 
-/// The input, while it is read.
+/// A handle to the reader thread.
 #[derive(Debug)]
 pub(super) struct Input {
     parts: mpsc::Receiver<Part>,
@@ -30,12 +30,12 @@ pub(super) struct Input {
 #[derive(Debug, Default)]
 struct Shared {
     stop: AtomicBool,
-    /// Whether something was read that is not among the parts yet.
+    /// Whether the reader holds data that it has not queued yet.
     holds: AtomicBool,
 }
 
 impl Input {
-    /// Begins to read `source`. A record ends with `delimiter`, and the last one with the input.
+    /// Starts reading `source`. A record ends at `delimiter` or at the end of the input.
     pub(super) fn begin(env: &Env, source: Box<dyn Read + Send>, delimiter: Vec<u8>) -> Self {
         let (sender, parts) = mpsc::channel(WAITING);
         let shared = Arc::new(Shared::default());
@@ -55,16 +55,16 @@ impl Input {
         self.parts.try_recv().ok()
     }
 
-    /// Reads no further: what was read is still there, and nothing behind it.
+    /// Stops reading. Records already read remain available.
     pub(super) fn stop(&mut self) {
         self.shared.stop.store(true, Ordering::SeqCst);
     }
 
-    /// What is left after [`Input::stop`].
+    /// The next remaining part after [`Input::stop`].
     pub(super) async fn rest(&mut self) -> Option<Part> {
         match self.ready() {
             Some(part) => Some(part),
-            // It is about to come, and after it the end.
+            // The reader is about to queue its last part.
             None if self.shared.holds.load(Ordering::SeqCst) => self.next().await,
             None => None,
         }
@@ -99,18 +99,18 @@ async fn read(
     if !shared.stop.load(Ordering::SeqCst)
         && let Some(last) = splitter.finish()
     {
-        // Whoever does not want it any more has closed the channel.
+        // The receiver may have closed the channel.
         sender.send(Ok(vec![last])).await.unwrap_or_default();
     }
 }
 
-/// Cuts what comes into records.
+/// Splits a byte stream into records.
 #[derive(Debug)]
 struct Splitter {
     delimiter: Vec<u8>,
-    /// What has no end yet.
+    /// The bytes of the incomplete record.
     rest: BytesMut,
-    /// Bytes of it in which no delimiter begins.
+    /// Length of the prefix of `rest` in which no delimiter begins.
     searched: usize,
     /// The input is lines of text, and a byte order mark may still come.
     at_start: bool,
@@ -159,7 +159,7 @@ impl Splitter {
                 .position(|window| window == delimiter),
         };
         if found.is_none() {
-            // One may have begun.
+            // The buffer may end with a partial delimiter.
             let begun = self.delimiter.len().saturating_sub(1);
             self.searched = self.rest.len().saturating_sub(begun);
         }

@@ -1,7 +1,7 @@
-//! `fencepost produce`: writes records to a topic, in the words of kcat.
+//! `fencepost produce`: writes records to a topic, with options modelled on kcat.
 //!
-//! Always idempotent, always acknowledged by every replica. Ends with success only if every
-//! record was acknowledged. Memory is bounded: input is read as fast as it is acknowledged.
+//! The producer is always idempotent and uses `acks=all`. The command succeeds only if every record
+//! is acknowledged. Memory is bounded: input is read only as fast as it is acknowledged.
 
 pub(crate) mod batch;
 mod input;
@@ -28,11 +28,11 @@ use input::Input;
 use sender::{Acked, Sender, Unacked};
 use session::Session;
 
-/// A batch that has so many bytes is sent: fewer than any broker takes by default.
+/// Batch size in bytes that triggers a send. It is below every broker's default limit.
 const BATCH_LEN: usize = 512 << 10;
-/// So many parts of the input are sent together.
+/// Maximum number of queued input chunks to add to one send.
 const PARTS_TOGETHER: usize = 8;
-/// So many bytes in all partitions are sent.
+/// Pending bytes across all partitions that trigger a send.
 const PENDING_LEN: usize = 4 << 20;
 
 /// Arguments of `fencepost produce`.
@@ -166,7 +166,7 @@ impl Produce {
         run.finish(client, outcome).await
     }
 
-    /// The topic, which is made if it is not there and the cluster makes topics.
+    /// Fetches the topic's metadata, which creates a missing topic if the cluster allows that.
     async fn cluster(&self, client: &mut Client) -> Result<Cluster, Failure> {
         let topic = [self.topic.clone()];
         let late = client.monotonic() + client.patience();
@@ -222,7 +222,7 @@ struct Partitions {
 enum Broken {
     Unacked(Unacked),
     Input(String),
-    /// A signal came. What had been read was written.
+    /// A signal arrived. The records read before it were written.
     Interrupted,
 }
 
@@ -231,7 +231,7 @@ struct Run<'a> {
     sender: Sender,
     pending: BTreeMap<i32, Pending>,
     partitions: Partitions,
-    /// Where records without a key go until they are sent.
+    /// Selects the partition for records without a key, until the next send.
     sticky: usize,
     /// Number of the last record.
     number: u64,
@@ -262,7 +262,7 @@ impl Run<'_> {
             };
             let Some(part) = part else { break };
             self.take(client, part).await?;
-            // What has come meanwhile goes with it.
+            // Add the input that has arrived meanwhile to the same send.
             for _ in 0..PARTS_TOGETHER {
                 let Some(part) = input.ready() else { break };
                 self.take(client, part).await?;
@@ -284,7 +284,7 @@ impl Run<'_> {
         let lines = match part {
             Ok(lines) => lines,
             Err(why) => {
-                // What stands before it is good.
+                // The records before the input error are valid.
                 self.send(client).await?;
                 return Err(Broken::Input(why));
             }
@@ -346,7 +346,7 @@ impl Run<'_> {
         sent.map_err(Broken::Unacked)
     }
 
-    /// Ends the transaction, and says what was written.
+    /// Ends the transaction and reports the written records.
     async fn finish(
         mut self,
         client: &mut Client,
@@ -421,7 +421,7 @@ impl Run<'_> {
 const COMMIT_UNSURE: &str =
     "the outcome of the transaction is unknown; check with `fencepost txn describe`";
 
-/// The same kind of failure in other words.
+/// The same kind of failure with a different message.
 fn reworded(failure: &Failure, words: String) -> Failure {
     match failure {
         Failure::Usage(_) => Failure::Usage(words),

@@ -1,5 +1,5 @@
-//! Sends batches until they are acknowledged: of each partition one at a time, with sequence
-//! numbers, so that one that is sent again is not written again.
+//! Sends batches until they are acknowledged. Each partition has one batch in flight, and sequence
+//! numbers let the broker deduplicate retries.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -15,19 +15,20 @@ use crate::client::topics::{Cluster, text};
 use crate::client::{Client, RETRY_PAUSE, passes};
 use crate::output::{Failure, check_said};
 
-/// Versions by which topics have names, and transactions the partitions that were added to them.
+/// The last Produce version before transaction protocol 2. It still identifies topics by name.
 const BY_NAME: i16 = 11;
-/// Acknowledged when every replica has it.
+/// `acks=all`.
 const ALL: i16 = -1;
 /// MESSAGE_TOO_LARGE.
 const TOO_LARGE: i16 = 10;
-/// DUPLICATE_SEQUENCE_NUMBER: it was written before, nobody knows where any more.
+/// `DUPLICATE_SEQUENCE_NUMBER`: the batch was already written, but its offset is unknown.
 const DUPLICATE: i16 = 46;
-/// The only refusals that say nothing of what was sent before: OUT_OF_ORDER_SEQUENCE_NUMBER,
-/// INVALID_PRODUCER_EPOCH, INVALID_PRODUCER_ID_MAPPING, UNKNOWN_PRODUCER_ID, PRODUCER_FENCED.
+/// The only rejections that leave the outcome of an earlier attempt unknown:
+/// `OUT_OF_ORDER_SEQUENCE_NUMBER`, `INVALID_PRODUCER_EPOCH`, `INVALID_PRODUCER_ID_MAPPING`,
+/// `UNKNOWN_PRODUCER_ID` and `PRODUCER_FENCED`.
 const UNSURE: [i16; 5] = [45, 47, 49, 59, 90];
 
-/// What was acknowledged of a partition.
+/// The acknowledged records of one partition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Acked {
     pub(super) records: u64,
@@ -45,7 +46,7 @@ pub(crate) struct Unacked {
     pub(super) is_certain: bool,
 }
 
-/// The way to the partitions of a topic.
+/// Sends batches to the partition leaders of one topic.
 #[derive(Debug)]
 pub(crate) struct Sender {
     topic: String,
@@ -56,7 +57,7 @@ pub(crate) struct Sender {
     total: u64,
 }
 
-/// What became of a batch.
+/// The outcome of sending a batch: acknowledged, split in half, or to be retried.
 enum Verdict {
     Acked,
     Halved,
@@ -110,7 +111,7 @@ impl Sender {
             .map(|(partition, batch)| (partition, VecDeque::from([batch])))
             .collect();
         let mut good = client.monotonic();
-        // Whether something was sent of which nobody said what became of it.
+        // Whether any attempt had an unknown outcome.
         let mut is_unsure = false;
         while !queues.is_empty() {
             let tried = self.round(client, &mut queues, &mut is_unsure).await;
@@ -137,7 +138,7 @@ impl Sender {
     async fn look_again(&mut self, client: &mut Client) {
         client.pause(RETRY_PAUSE).await;
         let topic = [self.topic.clone()];
-        // What is wrong with it, the next round says.
+        // If the metadata refresh fails, the next attempt reports the problem.
         if let Ok(found) = Cluster::look(client, Some(&topic), false).await
             && !found.partitions.is_empty()
         {
@@ -146,7 +147,7 @@ impl Sender {
         }
     }
 
-    /// The first batch of every partition, once. The reason, if one is to be sent again.
+    /// Sends the first queued batch of each partition once. Returns the error if a retry is needed.
     async fn round(
         &mut self,
         client: &mut Client,
@@ -188,7 +189,7 @@ impl Sender {
             let said: Vec<_> = topics
                 .flat_map(|topic| &topic.partition_responses)
                 .collect();
-            // All of the answer counts, also what stands behind a refusal.
+            // Process every partition in the response, even after a rejection.
             let mut refused: Option<Unacked> = None;
             for said in &said {
                 match self.judge(said, queues, is_unsure) {
@@ -285,7 +286,7 @@ impl Sender {
             return Ok(Verdict::Acked);
         };
         if passes(code) {
-            // Kafka may have written it and say so only when it is asked again.
+            // Kafka may have written the batch; only a retry will show that.
             *is_unsure = true;
             return Ok(Verdict::Again(failure));
         }
@@ -310,7 +311,7 @@ impl Sender {
     }
 }
 
-/// Index of the record that a batch was refused for, if it is named.
+/// Index of the record that caused a batch's rejection, if the response names one.
 fn refused(said: &PartitionProduceResponse) -> Option<u64> {
     let first = said.record_errors.first()?;
     u64::try_from(first.batch_index).ok()

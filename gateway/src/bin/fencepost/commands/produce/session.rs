@@ -1,5 +1,4 @@
-//! The producer's identity: of nobody in particular, or of a transactional id with the one
-//! transaction that all records are in.
+//! The producer's session: idempotent only, or transactional with all records in one transaction.
 
 use std::collections::BTreeSet;
 
@@ -16,23 +15,23 @@ use crate::client::topics::text;
 use crate::client::{Client, Key, RETRY_PAUSE, passes};
 use crate::output::{Failure, check};
 
-/// Newer versions are for brokers.
+/// The last AddPartitionsToTxn version for clients. Newer versions are for brokers.
 const ADD_OF_CLIENTS: i16 = 3;
-/// Newer versions change the epoch with every transaction.
+/// The last EndTxn version that keeps the producer epoch.
 const END_KEEPS_EPOCH: i16 = 4;
 
-/// A producer that brokers know.
+/// A producer with an assigned ID and epoch.
 #[derive(Debug)]
 pub(crate) struct Session {
     pub(crate) producer: Producer,
     pub(crate) transactional_id: Option<String>,
     topic: String,
-    /// Partitions that the transaction has.
+    /// Partitions added to the transaction.
     added: BTreeSet<i32>,
 }
 
 impl Session {
-    /// Begins one; `transaction` is an id with a timeout in milliseconds.
+    /// Initializes the producer. `transaction` is a transactional ID and a timeout in milliseconds.
     pub(crate) async fn begin(
         client: &mut Client,
         topic: &str,
@@ -128,7 +127,7 @@ impl Session {
     }
 }
 
-/// Asks the coordinator of `id` what may be asked twice, again while it can't be reached.
+/// Sends an idempotent request to the coordinator of `id`, retrying while it is unreachable.
 async fn insist<R: Request>(
     client: &mut Client,
     id: &str,
@@ -149,7 +148,7 @@ async fn insist<R: Request>(
     }
 }
 
-/// A producer id that nobody else has. Asks again while an error passes.
+/// Requests a new producer ID, retrying on transient errors.
 async fn idempotent(client: &mut Client) -> Result<InitProducerIdResponse, Failure> {
     let late = client.monotonic() + client.patience();
     loop {

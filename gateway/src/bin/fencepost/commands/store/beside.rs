@@ -1,5 +1,5 @@
-//! What a partition's leader left beside its log: manifest and snapshots. Without them a log is
-//! replayed as a whole, and nothing is lost; but they tell of what was durable.
+//! Checks each partition's manifest and snapshots against its log. A broker can replay the log
+//! without these files, but they show which offsets were durable.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,11 +15,11 @@ use uuid::Uuid;
 use super::shard::Shard;
 use super::{Opened, named};
 
-/// Files that are damaged, and logs that are less than such a file tells of, or gone.
+/// Finds corrupt files, and logs that are missing or hold less than these files record.
 pub(super) async fn findings(opened: &Opened) -> Vec<Finding> {
     let mut findings = Vec::new();
     for log in opened.shards.iter().flat_map(Shard::logs) {
-        // Of a store that is written, what lies beside a log is the younger one.
+        // On a live store, these files may be newer than the log that was read.
         let whole = !opened.live && log.damaged.is_none();
         let place = |of: fn(String, u32) -> Place| of(log.name.clone(), log.id.partition);
         let manifest = place(Place::Manifest);
@@ -43,7 +43,7 @@ pub(super) async fn findings(opened: &Opened) -> Vec<Finding> {
         let txns = read::<TxnIndexSnapshot>(opened, &place(Place::TxnIndex)).await;
         findings.extend(txns.err());
     }
-    // A log may lie in what could not be read.
+    // A log that seems missing may be in a shard that failed to open.
     if !opened.live && opened.refused.is_empty() {
         findings.extend(lost_logs(opened).await);
         findings.extend(unknown_logs(opened).await);
@@ -51,7 +51,7 @@ pub(super) async fn findings(opened: &Opened) -> Vec<Finding> {
     findings
 }
 
-/// Topics on a server that the data directory has never had: it is older than the store.
+/// Finds topics on a server that the data directory lacks because it is older than the store.
 async fn unknown_logs(opened: &Opened) -> Vec<Finding> {
     let remote = opened
         .shards
@@ -80,7 +80,7 @@ async fn unknown_logs(opened: &Opened) -> Vec<Finding> {
     findings
 }
 
-/// Logs of which there is nothing but what lies beside them.
+/// Finds partitions whose manifest shows durable records but whose log is missing.
 async fn lost_logs(opened: &Opened) -> Vec<Finding> {
     let logs = opened.shards.iter().flat_map(Shard::logs);
     let known: BTreeSet<LogId> = logs.map(|log| log.id).collect();
@@ -112,7 +112,7 @@ async fn lost_logs(opened: &Opened) -> Vec<Finding> {
             let manifest = Place::Manifest(topic.clone(), partition);
             let told = match read::<Manifest>(opened, &manifest).await {
                 Ok(Some(told)) if !known.contains(&log) => told,
-                // What is damaged beside a log was found there.
+                // `findings` has already reported the corrupt manifests of existing logs.
                 _ => continue,
             };
             if told.topic_id == Some(id) && told.high_watermark > 0 {
@@ -130,7 +130,7 @@ async fn lost_logs(opened: &Opened) -> Vec<Finding> {
     findings
 }
 
-/// The directories in a directory.
+/// Lists the subdirectories of `dir`.
 async fn dirs(opened: &Opened, dir: &VolumePath, findings: &mut Vec<Finding>) -> Vec<String> {
     match opened.volume.list(dir).await {
         Ok(entries) => {
@@ -149,12 +149,12 @@ async fn dirs(opened: &Opened, dir: &VolumePath, findings: &mut Vec<Finding>) ->
     }
 }
 
-/// A file as a broker reads it; `None` when there is none.
+/// Decodes a file as a broker would; `None` if it is missing or empty.
 async fn read<T: Format>(opened: &Opened, place: &Place) -> Result<Option<T>, Finding> {
     match opened.volume.read(&place.path(), T::LEN_MAX).await {
         Err(error) if error.is_not_found() => Ok(None),
         Err(error) => Err(finding(place, error.to_string())),
-        // Other writers leave such a file for "none".
+        // Other writers use an empty file to mean "none".
         Ok(bytes) if bytes.is_empty() => Ok(None),
         Ok(bytes) => decode(&bytes)
             .map(Some)
@@ -169,12 +169,12 @@ fn finding(place: &Place, what: String) -> Finding {
     }
 }
 
-/// A topic of the same name that was before leaves files that say nothing of this one.
+/// Whether a file's topic ID matches `log`. A deleted topic of the same name may have left files.
 fn is_of(log: &OfflineLog, topic: Option<Uuid>) -> bool {
     topic == Some(log.id.topic)
 }
 
-/// How a log is not what its manifest tells of.
+/// Describes how a log contradicts its manifest, if it does.
 fn contradiction(log: &OfflineLog, told: &Manifest) -> Option<String> {
     let (start, epoch) = (log.bounds.start, log.epoch.map_or(0, |epoch| epoch.0));
     if let Some(lost) = lost_end(log, told.high_watermark) {

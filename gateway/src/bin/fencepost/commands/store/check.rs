@@ -27,7 +27,7 @@ pub(super) struct Check {
     format: Format,
 }
 
-/// The outcome.
+/// The result of the check.
 #[derive(Debug, Default, Serialize)]
 struct Outcome {
     shards: usize,
@@ -52,7 +52,7 @@ impl Outcome {
 }
 
 impl Check {
-    /// What there is in the other formats, if that is asked: no store is needed for it.
+    /// The output of `--format help`, if requested. It needs no store.
     pub(super) fn help(&self) -> Option<Result<String, Failure>> {
         let outcome = Outcome::default();
         (self.format == Format::Help).then(|| outcome.document(self.format))
@@ -137,7 +137,7 @@ fn unusable_shards(opened: &Opened) -> impl Iterator<Item = Finding> {
     all.map(|(path, what)| Finding { path, what })
 }
 
-/// What a broker would call damaged when it starts, and by and by.
+/// Finds the corrupt files that a broker would report at startup or later.
 async fn audited(env: &Env, opened: &Opened) -> Vec<Finding> {
     let Audit { damage, errors } = audit(env, &opened.volume, Arc::new(ProcHost)).await;
     let damage = damage.into_iter().map(|one| Finding {

@@ -10,7 +10,7 @@ use super::shard::Shard;
 use super::{Opened, Part, json, print};
 use crate::output::Failure;
 
-/// Largest snapshot that is read, bytes.
+/// Maximum size of a snapshot, in bytes.
 const SNAPSHOT_MAX: u64 = 1 << 30;
 
 #[derive(Debug, Clone, Args)]
@@ -25,8 +25,8 @@ pub(super) struct Dump {
 }
 
 impl Dump {
-    /// One JSON object a line: shards with their files, then logs, each followed by its batches.
-    /// What can't be read of a topic is named at the end, which is then a failure.
+    /// Prints one JSON object per line: shards with their files, then logs with their batches. If
+    /// parts of a topic are unreadable, lists them at the end and fails.
     pub(super) async fn run(self, opened: &Opened) -> Result<String, Failure> {
         let Some(topic) = &self.topic else {
             for (path, why) in &opened.refused {
@@ -108,7 +108,7 @@ async fn log(opened: &Opened, shard: &Shard, found: &OfflineLog) -> Value {
     })
 }
 
-/// A snapshot file of a partition; null when there is none, or it is no JSON.
+/// A partition's snapshot file; null if it is missing, unreadable or not JSON.
 async fn snapshot(opened: &Opened, log: &OfflineLog, place: fn(String, u32) -> Place) -> Value {
     let path = place(log.name.clone(), log.id.partition).path();
     let bytes = opened.volume.read(&path, SNAPSHOT_MAX).await;

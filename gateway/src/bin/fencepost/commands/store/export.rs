@@ -21,9 +21,8 @@ pub(super) struct Export {
 }
 
 impl Export {
-    /// Prints the records of one partition after the other, in order of offsets; of each that is of
-    /// a transaction, what became of that. What can't be read is left out and named at the end,
-    /// which is then a failure.
+    /// Prints each partition's records in offset order, with the outcome of their transactions.
+    /// Skips unreadable ranges, then lists them at the end and fails.
     pub(super) async fn run(self, opened: &Opened) -> Result<String, Failure> {
         let mut holes = Holes::default();
         for (shard, log) in opened.topic(&self.topic, &self.part)? {

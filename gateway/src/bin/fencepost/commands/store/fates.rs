@@ -1,4 +1,4 @@
-//! What became of transactions, by the markers behind their batches.
+//! Determines the outcome (fate) of each batch's transaction from the markers that follow it.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -10,16 +10,16 @@ use store_adapter::store::StoredBatch;
 
 use super::shard::Shard;
 
-/// What became of a transaction.
+/// The outcome of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fate {
-    /// Its records count.
+    /// It ends with a commit marker.
     Committed,
-    /// They don't.
+    /// It ends with an abort marker.
     Aborted,
-    /// The log has no marker of it.
+    /// The log has no marker for it.
     Open,
-    /// Its marker may lie in what can't be read.
+    /// Its marker may be in an unreadable range.
     Unknown,
 }
 
@@ -35,21 +35,21 @@ impl Fate {
     }
 }
 
-/// Looks ahead in a log as far as the transactions of the batches that are asked for go. Memory:
-/// the markers in between.
+/// Scans ahead in a log until it finds the marker for the queried batch. Only the markers in
+/// between are kept in memory.
 pub(super) struct Fates<'a> {
     shard: &'a Shard,
     log: &'a OfflineLog,
-    /// Behind what was looked at.
+    /// The next offset to scan.
     next: i64,
-    /// Markers that may be asked for, by producer: offset, and whether it commits.
+    /// Markers that later queries may need, by producer: the offset, and whether it is a commit.
     markers: BTreeMap<ProducerId, VecDeque<(i64, bool)>>,
-    /// Where parts begin that could not be read, and that may be asked for.
+    /// Start offsets of the unreadable ranges that later queries may need.
     unread: VecDeque<i64>,
 }
 
 impl<'a> Fates<'a> {
-    /// Of batches from `from` on, which are asked for in their order.
+    /// Starts at offset `from`. Batches must be queried in offset order.
     pub(super) fn new(shard: &'a Shard, log: &'a OfflineLog, from: i64) -> Self {
         Self {
             shard,
@@ -60,14 +60,14 @@ impl<'a> Fates<'a> {
         }
     }
 
-    /// What became of the transaction of a batch; `None` if it has none.
+    /// The outcome of a batch's transaction; `None` if the batch is not transactional.
     pub(super) async fn of(&mut self, header: &BatchHeader) -> Option<Fate> {
         if !header.is_transactional() {
             return None;
         }
         loop {
             match (self.decided(header), self.first_unread(header)) {
-                // The marker may be one of the next transaction.
+                // After an unreadable range, the marker may belong to a later transaction.
                 (Some((at, _)), Some(unread)) if unread < at => return Some(Fate::Unknown),
                 (Some((_, true)), _) => return Some(Fate::Committed),
                 (Some((_, false)), _) => return Some(Fate::Aborted),
@@ -79,7 +79,7 @@ impl<'a> Fates<'a> {
         }
     }
 
-    /// The first marker behind a batch, as far as was looked, and whether it commits.
+    /// The producer's first scanned marker after a batch, and whether it is a commit.
     fn decided(&mut self, header: &BatchHeader) -> Option<(i64, bool)> {
         let markers = self.markers.get_mut(&header.producer_id)?;
         let passed = |(at, _): &mut (i64, bool)| *at < header.base_offset;
@@ -87,7 +87,7 @@ impl<'a> Fates<'a> {
         markers.front().copied()
     }
 
-    /// Where the first part behind a batch begins that can't be read, as far as was looked.
+    /// The start of the first unreadable range found so far after a batch.
     fn first_unread(&mut self, header: &BatchHeader) -> Option<i64> {
         let passed = |at: &mut i64| *at <= header.base_offset;
         while self.unread.pop_front_if(passed).is_some() {}

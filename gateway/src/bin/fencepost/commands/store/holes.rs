@@ -1,4 +1,4 @@
-//! What can't be read of the logs that were asked for.
+//! Tracks the unreadable ranges (holes) of the requested logs.
 
 use store_adapter::offline::OfflineLog;
 use store_adapter::store::StoredBatch;
@@ -7,7 +7,7 @@ use super::shard::Shard;
 use super::{Opened, named};
 use crate::output::Failure;
 
-/// Holes that are named; of more, how many there are.
+/// Maximum number of holes to list. Further holes are only counted.
 const NAMED_MAX: usize = 100;
 
 /// Parts that could not be read.
@@ -18,8 +18,8 @@ pub(super) struct Holes {
 }
 
 impl Holes {
-    /// Batches of `log` from `next` on, below `end`: of a part that can't be read, which is noted,
-    /// those behind it. None when nothing more is there.
+    /// Reads the next batches of `log` in `next..end`, recording and skipping unreadable ranges.
+    /// The result is empty at the end.
     pub(super) async fn batches(
         &mut self,
         (shard, log): (&Shard, &OfflineLog),
@@ -39,14 +39,14 @@ impl Holes {
         Vec::new()
     }
 
-    /// Notes that records of these offsets, the first and the last, can't be read.
+    /// Records a hole. `part` holds its first and last offset.
     pub(super) fn note(&mut self, log: &OfflineLog, part: (i64, i64), why: &dyn std::fmt::Display) {
         let (first, last) = part;
         let log = named(log);
         self.add(format!("{log}, offsets {first} to {last}: {why}"));
     }
 
-    /// Notes what may lie behind the end of a log whose end was asked for.
+    /// Records a hole if `log` is corrupt and the read reached its end: later records may be lost.
     pub(super) fn look_behind(&mut self, log: &OfflineLog, end: i64) {
         if let Some(why) = log.damaged.as_ref().filter(|_| end >= log.bounds.end) {
             self.add(format!("{} is corrupt: {why}", named(log)));
@@ -60,7 +60,7 @@ impl Holes {
         }
     }
 
-    /// Refuses to pass for all that was asked for where something could not be read.
+    /// Fails if any range or shard was unreadable, so that partial output does not look complete.
     pub(super) fn refuse(self, opened: &Opened) -> Result<(), Failure> {
         if self.count == 0 {
             return opened.whole();

@@ -16,7 +16,7 @@ fn record(header: &BatchHeader, found: &Record<'_>) -> Value {
         .base_offset
         .saturating_add(i64::from(found.offset_delta));
     shown.insert("offset".to_owned(), offset.into());
-    // The log's clock stamps the batch, not its records.
+    // With LogAppendTime, the batch's timestamp applies to all its records.
     let time = if header.attributes & 0x08 != 0 {
         header.max_timestamp
     } else {
@@ -38,10 +38,10 @@ fn record(header: &BatchHeader, found: &Record<'_>) -> Value {
     Value::Object(shown)
 }
 
-/// The records of a batch that is no marker.
+/// The records of a data batch.
 ///
 /// # Errors
-/// What does not decode.
+/// Fails if the batch cannot be decompressed or decoded.
 pub(super) fn records(stored: &StoredBatch) -> Result<Vec<Value>, String> {
     let header = BatchHeader::read(&stored.bytes).map_err(|error| error.to_string())?;
     let packed: Bytes = stored.bytes.slice(HEADER_LEN.min(stored.bytes.len())..);

@@ -36,9 +36,9 @@ use recover::Recover;
 use scratch::Scratch;
 use shard::Shard;
 
-/// How long a registration that says nothing is watched: twice the period of heartbeats.
+/// How long an unparsable broker registration is watched for changes: two heartbeat intervals.
 const WATCH: Duration = Duration::from_secs(2);
-/// Largest registration of a broker that is read, bytes.
+/// Maximum size of a broker registration, in bytes.
 const REGISTRATION_MAX: u64 = 1 << 20;
 
 /// Arguments of `fencepost store`.
@@ -89,7 +89,7 @@ struct Part {
 }
 
 impl Part {
-    /// The offsets of `log` that are meant.
+    /// The selected offset range, limited to the bounds of `log`.
     fn of(&self, log: &OfflineLog) -> std::ops::Range<i64> {
         let bounds = log.bounds;
         let from = self.from.unwrap_or(bounds.start).max(bounds.start);
@@ -98,7 +98,7 @@ impl Part {
 }
 
 impl Store {
-    /// Runs the command, until it is done or a signal comes. What was copied goes either way.
+    /// Runs the command until it completes or a signal arrives, then removes temporary copies.
     pub(crate) async fn run(self) -> Result<String, Failure> {
         let help = match &self.verb {
             Verb::Check(check) => check.help(),
@@ -116,7 +116,7 @@ impl Store {
         let env = Env::real();
         let runtime = Arc::clone(&env.runtime);
         let work = Box::pin(async move {
-            // Whoever waits may have been told to end.
+            // The receiver is gone if a signal interrupted the command.
             answer
                 .send(block_on(self.execute(&env, &within)))
                 .unwrap_or_default();
@@ -133,7 +133,7 @@ impl Store {
         outcome
     }
 
-    /// Blocks.
+    /// Opens the store and runs the subcommand. Blocks its thread.
     async fn execute(self, env: &Env, scratch: &Scratch) -> Result<String, Failure> {
         let dir = data_dir_or_default(self.data_dir.clone());
         let opened = self.open(env, &dir, scratch);
@@ -183,7 +183,7 @@ impl Store {
     }
 }
 
-/// A store that was read.
+/// A store opened for reading.
 struct Opened {
     volume: Arc<dyn Volume>,
     shards: Vec<Shard>,
@@ -191,7 +191,7 @@ struct Opened {
     refused: Vec<(String, String)>,
     /// Shards on a server that are older or newer than the volume, with the reason.
     disagreements: Vec<(ShardId, String)>,
-    /// Whether it may be written meanwhile.
+    /// Whether a broker may be writing to the store.
     live: bool,
 }
 
@@ -223,7 +223,7 @@ impl Opened {
         })
     }
 
-    /// Refuses to pass for the whole store where shards could not be read.
+    /// Fails if any shard could not be opened, so that partial output does not look complete.
     fn whole(&self) -> Result<(), Failure> {
         if self.refused.is_empty() {
             return Ok(());
@@ -249,7 +249,7 @@ impl Opened {
         }
         logs.sort_by_key(|(_, log)| (log.id.topic, log.id.partition));
         if logs.is_empty() {
-            // It may lie in one of those.
+            // The topic may be in a shard that failed to open.
             self.whole()?;
             let partition = part
                 .partition
@@ -263,7 +263,7 @@ impl Opened {
     }
 }
 
-/// Refuses a volume on which a broker runs, as far as that can be seen from here.
+/// Fails if a broker appears to be running on the volume.
 async fn refuse_running(
     volume: &Arc<dyn Volume>,
     (env, host): (&Env, &dyn Host),
@@ -288,7 +288,7 @@ async fn refuse_running(
         let runs = if here {
             host.is_running(found.pid, found.start_time)
         } else {
-            // Whether a process of another host lives, only its heartbeat tells.
+            // A process on another host can only be checked through its heartbeat.
             true
         };
         if runs && !found.stopped {
@@ -302,7 +302,7 @@ async fn refuse_running(
     if torn.is_empty() {
         return Ok(());
     }
-    // Who runs writes again and again to what says so.
+    // A running broker keeps rewriting its registration.
     env.clock.sleep(WATCH).await;
     for (path, before) in torn {
         let now = volume.read(&path, REGISTRATION_MAX).await;
@@ -319,13 +319,13 @@ fn failed(error: &dyn std::fmt::Display) -> Failure {
     Failure::Refused(error.to_string())
 }
 
-/// How messages name a log.
+/// Formats a log's name for messages.
 fn named(log: &OfflineLog) -> String {
     let LogId { topic, partition } = log.id;
     format!("{}-{partition} ({topic})", log.name)
 }
 
-/// Writes a line to the output. What nobody reads any more is no failure.
+/// Writes a line to standard output. Returns `false` if the reader has closed the pipe.
 fn print(value: &serde_json::Value) -> Result<bool, Failure> {
     let mut out = io::stdout().lock();
     match writeln!(out, "{value}") {

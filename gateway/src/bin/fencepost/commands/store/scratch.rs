@@ -1,4 +1,4 @@
-//! A directory for copies of databases, which goes with the command.
+//! A temporary directory for database copies, removed when the command ends.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -10,16 +10,16 @@ use parking_lot::Mutex;
 
 use crate::output::Failure;
 
-/// How the names begin.
+/// Prefix of the directory's name.
 const PREFIX: &str = "fencepost-store-";
 /// A file in the directory that is locked as long as the process lives.
 const LOCK: &str = "in-use";
-/// Names that are tried.
+/// Maximum number of directory names to try.
 const NAMES_MAX: u32 = 100;
-/// How often it is removed while something is still put into it.
+/// Maximum removal attempts while another thread is still creating files.
 const REMOVALS_MAX: u32 = 1000;
 
-/// A directory of this process, for nobody else to look into. Made when it is needed.
+/// A private directory of this process, created on demand.
 #[derive(Debug, Default)]
 pub(super) struct Scratch(Mutex<State>);
 
@@ -32,7 +32,7 @@ enum State {
 }
 
 impl Scratch {
-    /// Makes it, once.
+    /// Creates the directory. Call it only once.
     pub(super) fn make(&self) -> Result<PathBuf, Failure> {
         let mut state = self.0.lock();
         if matches!(*state, State::Gone) {
@@ -65,7 +65,7 @@ impl Scratch {
         )))
     }
 
-    /// Removes it, though another thread may still write to it; none is made any more.
+    /// Removes the directory, even if another thread is writing to it. Later calls to `make` fail.
     pub(super) fn remove(&self) {
         let State::Made(path, _lock) = mem::replace(&mut *self.0.lock(), State::Gone) else {
             return;
@@ -85,7 +85,7 @@ impl Scratch {
     }
 }
 
-/// Locks a directory that nobody else knows yet.
+/// Creates and locks the lock file of a new directory.
 #[allow(
     clippy::disallowed_methods,
     reason = "it is in a local directory for temporary files"
@@ -94,12 +94,12 @@ fn lock(dir: &Path) -> io::Result<File> {
     let begun = dir.join("begun");
     let file = File::create_new(&begun)?;
     file.try_lock()?;
-    // Locked before it has the name by which others look.
+    // Rename after locking, so that other processes never see the lock file unlocked.
     fs::rename(begun, dir.join(LOCK))?;
     Ok(file)
 }
 
-/// Removes the copies that processes left which were killed, as far as that is allowed.
+/// Removes directories left by killed processes, where permissions allow.
 fn remove_left(within: &Path) {
     let Ok(entries) = fs::read_dir(within) else {
         return;
@@ -110,7 +110,7 @@ fn remove_left(within: &Path) {
             continue;
         }
         let path = entry.path();
-        // Nobody has a directory any more whose lock can be had.
+        // If the lock is free, its owner has exited.
         let left = File::open(path.join(LOCK)).is_ok_and(|file| file.try_lock().is_ok());
         if left && let Err(error) = fs::remove_dir_all(&path) {
             let path = path.display();

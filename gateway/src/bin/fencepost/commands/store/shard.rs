@@ -138,7 +138,7 @@ impl Shard {
         self.local().map(StoredShard::files).unwrap_or_default()
     }
 
-    /// Of its files or, on a server, of its logs.
+    /// The total size of its files or, on a server, of its logs.
     pub(super) fn bytes(&self) -> u64 {
         match self {
             Self::Local(shard) => shard.files().iter().map(|file| file.bytes).sum(),

@@ -1,4 +1,4 @@
-//! `fencepost topic alter`: everything is tried before anything is done.
+//! `fencepost topic alter`: validates all changes before applying any.
 
 use clap::Args;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
@@ -63,7 +63,7 @@ impl Row for Alteration {
     }
 }
 
-/// A change of a config, by the number of the wire.
+/// A config change. `code` is its IncrementalAlterConfigs operation.
 #[derive(Debug, Clone, Copy)]
 struct Op<'a> {
     code: i8,
@@ -141,7 +141,7 @@ impl Alter {
         rows.collect()
     }
 
-    /// Changes configs, then partitions; or finds out whether that could be done.
+    /// Changes configs, then the partition count. With `dry`, only validates the changes.
     async fn change(&self, client: &mut Client, topic: &str, dry: bool) -> Result<(), Failure> {
         let ops = self.ops();
         if !ops.is_empty() {

@@ -36,7 +36,7 @@ pub(super) struct Create {
     dry_run: bool,
 }
 
-/// What became of a topic.
+/// The result of creating a topic.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Creation {

@@ -24,7 +24,7 @@ pub(super) struct Delete {
     if_exists: bool,
 }
 
-/// What became of a topic.
+/// The result of deleting a topic.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Deleted {

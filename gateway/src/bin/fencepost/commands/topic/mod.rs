@@ -1,4 +1,4 @@
-//! `fencepost topic`: topics, their partitions, configs and records, in the words of Kafka's
+//! `fencepost topic`: manages topics and their partitions, configs and records. Modelled on
 //! `kafka-topics`, `kafka-configs`, `kafka-get-offsets` and `kafka-delete-records`.
 
 mod alter;
@@ -87,7 +87,7 @@ impl Verb {
     }
 }
 
-/// What was done, and what was refused beside it.
+/// The successes and failures of a command.
 #[derive(Debug)]
 struct Outcome<R> {
     done: Vec<R>,
@@ -109,7 +109,7 @@ impl<R: Row> Outcome<R> {
         }
     }
 
-    /// What is printed: also of a command that was refused in part.
+    /// Renders the successes, even if part of the command failed.
     fn print(self, format: Format) -> Result<String, Failure> {
         if self.refused.is_empty() {
             return render(&self.done, format);
@@ -131,7 +131,7 @@ fn pair(text: &str) -> Result<(String, String), String> {
     Ok((key.trim().to_owned(), value.to_owned()))
 }
 
-/// Refuses a broker that does not say what became of something.
+/// The error for a response that has no result for `what`.
 fn unanswered(what: &str) -> Failure {
     Failure::Refused(format!("{what}: the response contains no result"))
 }

@@ -17,9 +17,9 @@ use crate::client::ends::{EARLIEST, LATEST, at};
 use crate::client::topics::{Cluster, Place, text};
 use crate::output::{Failure, Row, check};
 
-/// Instead of an offset: the high watermark.
+/// The DeleteRecords offset that means the high watermark.
 const EVERYTHING: i64 = -1;
-/// Longest file that is read, bytes.
+/// Maximum size of the offset file, in MiB.
 const FILE_MIB_MAX: u64 = 16;
 
 /// Arguments of `fencepost topic delete-records`.
@@ -65,7 +65,7 @@ fn before(given: &str) -> Result<i64, String> {
     }
 }
 
-/// Where a partition begins, before and after.
+/// A partition's log start offset before and after the deletion.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Trimmed {
@@ -133,7 +133,7 @@ impl DeleteRecords {
         Ok(outcome)
     }
 
-    /// The offset below which records go, by partition.
+    /// The offset below which to delete records, by partition.
     async fn wanted(
         &self,
         client: &mut Client,

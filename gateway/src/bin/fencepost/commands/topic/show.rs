@@ -1,4 +1,4 @@
-//! What is asked only: `list`, `describe`, `partitions`.
+//! The read-only subcommands `list`, `describe` and `partitions`.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +28,7 @@ pub(super) struct Listed {
     replication_factor: usize,
     topic_id: Option<String>,
     is_internal: bool,
-    /// What the cluster says instead of the topic: Kafka's error code.
+    /// The topic's error code in the Metadata response.
     error_code: i16,
 }
 
@@ -82,7 +82,7 @@ pub(super) struct Describe {
     topics: Vec<String>,
 }
 
-/// A topic and what is set on it.
+/// A topic and its config overrides.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Described {
@@ -134,7 +134,7 @@ impl Describe {
     }
 }
 
-/// The topics that were named; none are all.
+/// The topic filter; `None` selects all topics.
 fn named(topics: &[String]) -> Option<&[String]> {
     (!topics.is_empty()).then_some(topics)
 }
@@ -146,7 +146,7 @@ pub(super) struct Partitions {
     topics: Vec<String>,
 }
 
-/// A partition. Offsets are not there where there is no leader to ask.
+/// A partition. Its offsets are absent if it has no leader to query.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct PartitionState {

@@ -73,7 +73,7 @@ impl Row for Hanging {
     }
 }
 
-/// What hangs is printed, and is a finding: who runs this by the clock need not read it.
+/// Prints the hanging transactions and fails if there are any, so cron jobs can use the exit code.
 pub(super) fn found(hanging: &[Hanging], format: Format) -> Result<String, Failure> {
     let output = render(hanging, format)?;
     match hanging.len() {
@@ -104,7 +104,7 @@ impl FindHanging {
             if ids::is_missing(&state) {
                 continue;
             }
-            // Of what can't be asked nobody can say that it hangs.
+            // Without the coordinator's state, the transaction cannot be called hanging.
             let id = &listed.transactional_id;
             check(state.error_code, || format!("transactional ID {id}"))?;
             let places = known.entry(listed.producer_id).or_default();
@@ -118,8 +118,8 @@ impl FindHanging {
             let known = known.get(&open.producer_id);
             !known.is_some_and(|places| places.contains(&place))
         });
-        // Coordinators were asked behind the partitions: what has ended in between, of which they
-        // know nothing any more, is not open there by now.
+        // The coordinators were queried after the partitions. Check the partitions again to exclude
+        // transactions that completed in between.
         let places: BTreeSet<Place> = hanging.iter().map(Hanging::place).collect();
         let places = places.into_iter().collect();
         let now = self.open(client, &cluster, places).await?;
@@ -127,7 +127,7 @@ impl FindHanging {
         Ok(hanging)
     }
 
-    /// Open transactions that nothing was written to for longer than the timeout.
+    /// Open transactions whose last write is older than the timeout.
     async fn open(
         &self,
         client: &mut Client,
@@ -177,7 +177,7 @@ impl Hanging {
 }
 
 impl Writer {
-    /// The transaction that it has open on a partition.
+    /// The producer's open transaction on a partition, if any.
     fn opened(&self, place: &Place, now_ms: i64) -> Option<Hanging> {
         Some(Hanging {
             topic: place.0.clone(),

@@ -1,4 +1,4 @@
-//! What is asked of coordinators: `list`, `describe`, `force-terminate`.
+//! The subcommands that send requests to coordinators: `list`, `describe` and `force-terminate`.
 
 use clap::Args;
 use kafka_protocol::messages::describe_transactions_response::TransactionState;
@@ -66,7 +66,7 @@ impl List {
     }
 }
 
-/// Transactional ids of these producers, or of all for none.
+/// Lists the transactional IDs of these producers, or all IDs if `producers` is empty.
 pub(super) async fn of_producers(
     client: &mut Client,
     producers: &[i64],
@@ -103,7 +103,7 @@ pub(super) async fn ongoing(
     Ok(None)
 }
 
-/// Ids of every broker: each knows those only that it coordinates.
+/// Queries every broker, because each lists only the IDs that it coordinates.
 async fn list(
     client: &mut Client,
     filter: &List,
@@ -237,7 +237,7 @@ fn partitions(state: &TransactionState) -> Vec<String> {
     names.map(|(topic, p)| format!("{topic}-{p}")).collect()
 }
 
-/// What the coordinator says of an id, also that it knows none.
+/// The coordinator's state for an ID. An unknown ID is reported in the state's error code.
 pub(super) async fn describe(client: &mut Client, id: &str) -> Result<TransactionState, Failure> {
     let code = |answer: &DescribeTransactionsResponse| {
         let first = answer.transaction_states.first();
@@ -275,7 +275,7 @@ pub(super) struct ForceTerminate {
     transactional_id: String,
 }
 
-/// What became of it.
+/// The result of `force-terminate`.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Terminated {
@@ -298,9 +298,9 @@ impl Row for Terminated {
 }
 
 impl ForceTerminate {
-    /// Begins a session of the id that nobody has, as Kafka's tool does. It would make an id that
-    /// is not there, so that is looked for first; and its timeout becomes that of the id, so the
-    /// id's own is given, unless the broker allows no such timeout any more.
+    /// Fences the producer with InitProducerId, as Kafka's tool does. That request would create a
+    /// missing ID, so the ID is described first. It also sets the transaction timeout, so the
+    /// current timeout is sent unless the broker no longer allows it.
     pub(super) async fn run(self, client: &mut Client) -> Result<Vec<Terminated>, Failure> {
         let id = &self.transactional_id;
         let state = describe(client, id).await?;
@@ -318,7 +318,7 @@ impl ForceTerminate {
     }
 }
 
-/// Begins a session of an id that no client claims.
+/// Sends InitProducerId for `id` as a new producer.
 async fn begin(
     client: &mut Client,
     id: &str,

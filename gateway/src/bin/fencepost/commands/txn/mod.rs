@@ -90,7 +90,7 @@ impl Verb {
     }
 }
 
-/// A cell of something that may not be there.
+/// Formats an optional value as a table cell.
 fn or_none(value: Option<i64>) -> String {
     value.map_or_else(|| "None".to_owned(), |value| value.to_string())
 }

@@ -1,4 +1,4 @@
-//! What is asked of leaders: `describe-producers`, `abort`.
+//! The subcommands that send requests to partition leaders: `describe-producers` and `abort`.
 
 use clap::Args;
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
@@ -17,9 +17,10 @@ use crate::client::topics::{Cluster, Place, omitted, text};
 use crate::client::{Client, RETRY_PAUSE};
 use crate::output::{Failure, Row, check, complain};
 
-/// Codes of an abort that pass, with nothing done: NOT_LEADER_OR_FOLLOWER, and of coordinators that
-/// have to be asked, COORDINATOR_LOAD_IN_PROGRESS and COORDINATOR_NOT_AVAILABLE. Not
-/// CONCURRENT_TRANSACTIONS: the coordinator ends it, and perhaps with a commit.
+/// Transient errors after which an abort has had no effect: `NOT_LEADER_OR_FOLLOWER (6)`,
+/// `COORDINATOR_LOAD_IN_PROGRESS (14)` and `COORDINATOR_NOT_AVAILABLE (15)`.
+/// `CONCURRENT_TRANSACTIONS (51)` is not retried: the coordinator is ending the transaction,
+/// possibly with a commit.
 const PASSES: [i16; 3] = [6, 14, 15];
 
 /// Arguments of `fencepost txn describe-producers`.
@@ -83,7 +84,7 @@ impl Writer {
         }
     }
 
-    /// The coordinator epoch that an abort carries: 0 where no coordinator was heard of.
+    /// The coordinator epoch for an abort marker; 0 if the partition has seen none.
     pub(super) fn coordinator_epoch(&self) -> i32 {
         self.latest_coordinator_epoch.max(0)
     }
@@ -101,7 +102,7 @@ impl DescribeProducers {
     }
 }
 
-/// Producers that a broker knows of a partition, by their ids.
+/// The producers that a broker reports for a partition, ordered by ID.
 pub(super) async fn producers(
     client: &mut Client,
     address: &str,
@@ -157,7 +158,7 @@ pub(super) struct Abort {
     coordinator_epoch: Option<i32>,
 }
 
-/// What became of it.
+/// The transaction that was aborted.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Aborted {
@@ -189,8 +190,7 @@ impl Row for Aborted {
 }
 
 impl Abort {
-    /// Asks again while the answer passes by itself: for whom leads the partition, and whether the
-    /// transaction is open, too.
+    /// Retries on transient errors. Each attempt looks up the leader and the transaction again.
     pub(super) async fn run(self, client: &mut Client) -> Result<Vec<Aborted>, Failure> {
         let late = client.monotonic() + client.patience();
         loop {
@@ -206,7 +206,7 @@ impl Abort {
         }
     }
 
-    /// The transaction, and the first code that is none of success.
+    /// Makes one attempt. Returns the transaction and the first error code, or `NONE (0)`.
     async fn once(&self, client: &mut Client) -> Result<(Aborted, i16), Failure> {
         let topics = [self.topic.clone()];
         let cluster = Cluster::ask(client, Some(&topics)).await?;
