@@ -1,4 +1,4 @@
-//! Producer state against a naive model that keeps every batch and looks through all of them.
+//! Compares producer state with a naive model that keeps and scans every batch.
 
 use proptest::prelude::*;
 use store_adapter::ids::{LeaderEpoch, ProducerEpoch, ProducerId, Sequence};
@@ -14,9 +14,9 @@ const PRODUCERS: [i64; 4] = [-1, 3, 4, 5];
 enum Seq {
     Next,
     Zero,
-    /// Both ends of the batch this far back.
+    /// The sequence range of the batch this many batches ago.
     Repeat(usize),
-    /// Next, off by this.
+    /// The next sequence plus this delta.
     Off(i32),
     NearTheWrap,
 }
@@ -41,8 +41,8 @@ enum Step {
     Wait(i64),
     Sweep,
     Snapshot,
-    /// Loses the tail, restores the last snapshot and replays the log from its end, or from the
-    /// batches before it too.
+    /// Loses the tail, restores the last snapshot and replays the log, starting `overlap` batches
+    /// before the snapshot's end.
     Crash {
         overlap: usize,
     },
@@ -85,11 +85,11 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What the batches of one producer amount to.
+/// One producer's state, computed from all of its batches.
 #[derive(Debug, Clone, Default)]
 struct Naive {
     epoch: i16,
-    /// Data batches since the epoch rose.
+    /// Data batches since the last epoch bump.
     batches: Vec<BatchMeta>,
     open: Option<i64>,
     last_append_ms: i64,
@@ -103,7 +103,7 @@ struct Model {
     durable: Vec<BatchMeta>,
     tail: Vec<BatchMeta>,
     aborted: Vec<(i64, i64, i64)>,
-    /// Of producers without state: the batches that were dropped, oldest first.
+    /// The dropped batches of unknown producers, oldest first.
     refused: Vec<BatchMeta>,
 }
 
@@ -160,7 +160,7 @@ impl Model {
             .map_or(self.end(), |batch| batch.last_offset + 1)
     }
 
-    /// Whether the producer's lowest refused batch of this epoch comes before this one.
+    /// Whether the producer's lowest rejected batch of this epoch precedes this one.
     fn must_wait(&self, batch: &BatchMeta) -> bool {
         let mut first: Option<&BatchMeta> = None;
         for refused in self
@@ -261,7 +261,7 @@ impl Model {
     }
 }
 
-/// The image as the snapshot files give it back.
+/// Encodes the image as snapshot files and restores it from them.
 fn through_the_files(image: &Image) -> Image {
     let writer = Writer {
         leader_epoch: LeaderEpoch(1),
@@ -477,7 +477,7 @@ impl World {
     }
 }
 
-// `PROPTEST_CASES` soaks; the default is 256 histories.
+// Set `PROPTEST_CASES` for a soak run; the default is 256 cases.
 proptest! {
     #[test]
     fn state_equals_the_naive_model(steps in prop::collection::vec(step(), 1..120)) {

@@ -56,7 +56,7 @@ impl Partition {
         }
     }
 
-    /// Classifies; queues what is accepted.
+    /// Classifies the batch, and queues it if it is accepted.
     pub(super) fn order(&mut self, batch: BatchMeta) -> Verdict {
         let verdict = self.states.classify(&batch);
         if verdict == Verdict::Accept {
@@ -76,14 +76,14 @@ impl Partition {
         assert_eq!(self.states.tail_len(), 0);
     }
 
-    /// `P(pid, epoch, first, count)`, acks=all.
+    /// Submits a non-transactional batch and makes it durable.
     fn p(&mut self, pid: i64, epoch: i16, first: i32, count: i32) -> Verdict {
         let verdict = self.order(self.batch(pid, epoch, first, count));
         self.commit();
         verdict
     }
 
-    /// `PT(pid, epoch, first, count)`, acks=all.
+    /// Submits a transactional batch and makes it durable.
     fn pt(&mut self, pid: i64, epoch: i16, first: i32, count: i32) -> Verdict {
         let verdict = self.order(self.txn(pid, epoch, first, count));
         self.commit();
@@ -144,7 +144,7 @@ fn i01_i04_a_first_batch_and_its_repetition() {
     assert_eq!(p.next_offset, 3);
 }
 
-/// Five in flight of a new producer: the commit of the first fails, the others come later.
+/// A new producer has several batches in flight, and the write of the first one fails.
 #[test]
 fn a_refused_first_batch_of_an_unknown_producer_comes_before_its_others() {
     let mut p = Partition::at(0);
@@ -156,7 +156,7 @@ fn a_refused_first_batch_of_an_unknown_producer_comes_before_its_others() {
     p.states.refuse(&second);
     assert_eq!(p.states.classify(&second), Verdict::OutOfOrder);
     assert_eq!(p.states.classify(&first), Verdict::Accept);
-    // Another epoch, and another producer, are other sessions.
+    // Other epochs and other producers are not blocked.
     assert_eq!(p.states.classify(&p.batch(7, 1, 3, 1)), Verdict::Accept);
     assert_eq!(p.states.classify(&p.batch(8, 0, 3, 1)), Verdict::Accept);
     p.states.queue(first);
@@ -164,7 +164,6 @@ fn a_refused_first_batch_of_an_unknown_producer_comes_before_its_others() {
     assert_eq!(p.states.classify(&second), Verdict::Accept);
 }
 
-/// What is refused before it is queued counts as well.
 #[test]
 fn a_batch_refused_while_the_log_settles_comes_first() {
     let mut p = Partition::at(0);
@@ -217,7 +216,7 @@ fn i10_a_higher_epoch_begins_at_zero_and_ends_the_lower_one() {
     p.p(7, 0, 0, 3);
     assert_eq!(p.p(7, 1, 0, 1), Verdict::Accept);
     assert_eq!(p.p(7, 0, 3, 1), Verdict::StaleEpoch);
-    // Also what was a duplicate at the lower epoch.
+    // A former duplicate is also rejected now.
     assert_eq!(p.p(7, 0, 0, 3), Verdict::StaleEpoch);
     assert_eq!(p.entry(7).unwrap().epoch, ProducerEpoch(1));
     assert_eq!((p.next_offset, p.last_seq(7)), (4, Some(0)));
@@ -301,7 +300,7 @@ fn i31_expiry_counts_from_the_append_not_from_record_time() {
     p.commit();
     p.states.expire(p.now_ms + 1000);
     assert_eq!(p.p(7, 0, 0, 1), durable(0, 0, 0));
-    // A clock that steps back makes nobody idle.
+    // A clock that steps back does not make the producer look idle.
     p.now_ms -= 2 * DAY_MS;
     assert_eq!(p.p(7, 0, 1, 1), Verdict::Accept);
     assert_eq!(p.entry(7).unwrap().last_append_ms, START_MS);
@@ -431,7 +430,7 @@ fn a_failed_commit_leaves_exactly_the_durable_state() {
     assert_eq!(p.states.image(), before);
     assert_eq!(p.states.last_stable_offset(2), 1);
     assert_eq!(p.states.classify(&p.batch(7, 0, 1, 1)), Verdict::Accept);
-    // Producer 9 stays unknown, but what was dropped of it comes first.
+    // Producer 9 stays unknown, but its dropped batch must be retried first.
     assert_eq!(
         p.states.classify(&p.batch(9, 0, 44, 1)),
         Verdict::OutOfOrder
@@ -473,7 +472,7 @@ fn t35_an_open_transaction_refuses_a_batch_outside_it() {
     p.pt(7, 0, 0, 1);
     assert_eq!(p.p(7, 0, 1, 1), Verdict::InvalidTxnState);
     assert_eq!(p.p(7, 1, 0, 1), Verdict::InvalidTxnState);
-    // Sequence before transaction; a repetition before both.
+    // The checks run in this order: duplicate, sequence, transaction state.
     assert_eq!(p.p(7, 0, 2, 1), Verdict::OutOfOrder);
     assert_eq!(p.p(7, 0, 0, 1), durable(0, 0, 3));
     assert_eq!(p.p(8, 0, 0, 1), Verdict::Accept);
@@ -528,7 +527,7 @@ fn t43_a_marker_makes_an_unknown_producer_known() {
     };
     assert_eq!(entry.last_marker, Some(last));
     assert_eq!(p.states.aborted(0, 100), []);
-    // Nothing but a marker was seen at this epoch.
+    // This epoch has only a marker, so its first batch must start at sequence 0.
     assert_eq!(p.p(7, 3, 1, 1), Verdict::OutOfOrder);
     assert_eq!(p.p(7, 2, 0, 1), Verdict::StaleEpoch);
     assert_eq!(p.p(7, 3, 0, 1), Verdict::Accept);
@@ -543,7 +542,7 @@ fn replay_never_refuses_and_a_lower_epoch_changes_no_window() {
     p.commit();
     assert_eq!(p.last_seq(7), Some(8));
     assert_eq!(p.entry(7).unwrap().epoch, ProducerEpoch(2));
-    // The marker is in the log: readers end the transaction by it.
+    // A marker in the log ends the transaction for consumers, even with a lower epoch.
     p.marker(7, 1, false);
     assert_eq!(p.entry(7).unwrap().epoch, ProducerEpoch(2));
     assert_eq!(p.states.aborted(0, 9).len(), 1);
@@ -580,7 +579,7 @@ fn r01_r06_an_open_transaction_holds_the_last_stable_offset() {
     p.p(-1, -1, -1, 4);
     assert_eq!((p.lso(), p.next_offset), (5, 10));
     assert_eq!(found(&p, 0, 5), []);
-    // The marker moves it when it is durable, not when it is queued.
+    // The last stable offset advances when the marker is durable, not when it is queued.
     let marker = p.marker_batch(7, 0, true, 1);
     p.put(marker);
     assert_eq!(p.states.last_stable_offset(10), 5);
@@ -625,7 +624,7 @@ fn aborts_that_overlap_are_all_found() {
         .map(|t| t.last_stable_offset)
         .collect();
     assert_eq!(stable, [Some(0), Some(5), Some(8)]);
-    // A trimmed log has no use for the first.
+    // Trimming drops the aborted transaction whose marker is below the log start offset.
     p.states.trim(4);
     assert_eq!(p.states.image().aborted.len(), 2);
 }
@@ -665,7 +664,7 @@ mod planted {
         p.states.drop_tail();
         let verdict = p.states.classify(&p.batch(7, 0, 0, 1));
         assert_eq!(p.states.log_end_offset(), 0);
-        // A commit that succeeds looks as it should.
+        // The fault has no visible effect on a commit that succeeds.
         p.order(p.batch(7, 0, 1, 1));
         p.commit();
         plant(None);

@@ -1,5 +1,6 @@
-//! Every state against every request and relation of epochs: `coordinator/golden/txn_matrix.txt`.
-//! `UPDATE_GOLDEN=1` rewrites it; a change of it is a change of behaviour.
+//! Checks every combination of state, request and epoch against
+//! `coordinator/golden/txn_matrix.txt`. `UPDATE_GOLDEN=1` rewrites that file; any diff is a change
+//! of behaviour.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -102,7 +103,7 @@ fn state(entry: &TxnEntry) -> String {
     )
 }
 
-/// A row of the second level, and one of the first where that is another.
+/// Adds the row for `transaction.version` 2, and the row for version 1 if it differs.
 fn levels(rows: &mut Vec<Row>, make: impl Fn(&Ctx) -> Row) {
     let (first, second) = (make(&ctx(1)), make(&ctx(2)));
     if first.1 != second.1 {
@@ -112,7 +113,7 @@ fn levels(rows: &mut Vec<Row>, make: impl Fn(&Ctx) -> Row) {
     rows.push(second);
 }
 
-/// What a client asks with a session.
+/// The rows for client requests with the producer ID and epoch `at`.
 fn asked(entry: Option<&TxnEntry>, relation: &str, at: Session) -> Vec<Row> {
     let (pid, epoch) = (at.pid.0, at.epoch.0);
     let of = |what: &str| format!("{what}, {relation} ({pid}, {epoch})");
@@ -169,7 +170,7 @@ fn asked(entry: Option<&TxnEntry>, relation: &str, at: Session) -> Vec<Row> {
     rows
 }
 
-/// What happens without a client.
+/// The rows for timeout, expiration, admin abort and completion.
 fn by_itself(entry: &TxnEntry) -> Vec<Row> {
     let late = |ctx: &Ctx| Ctx {
         now_ms: NOW + 604_800_000,

@@ -1,5 +1,5 @@
-//! Random requests, crashes between what is written and what follows it, lost answers, and a naive
-//! model: what clients were told, and what reached the partitions.
+//! Runs random requests with crashes around each write and with lost responses. A naive model
+//! tracks the outcomes acknowledged to clients and the markers written to partitions.
 //!
 //! A seed that fails is printed; `TXN_SEED=<seed>` repeats it.
 
@@ -28,30 +28,30 @@ impl Seeded {
     }
 }
 
-/// A client: what it believes, and what it asked without hearing an answer.
+/// A client's view of its session and transaction, which may be stale.
 #[derive(Debug, Clone, Copy)]
 struct Believer {
     session: Session,
     open: bool,
 }
 
-/// The coordinator of one id with everything around it.
+/// The coordinator of one transactional ID, with its clients and partitions.
 struct Run {
     random: Seeded,
-    /// What is in the file.
+    /// The durable entry.
     file: Option<TxnEntry>,
-    /// What is in memory: ahead of the file only by Complete*.
+    /// The in-memory entry. It is ahead of the file only by a transition to Complete*.
     memory: Option<TxnEntry>,
     now_ms: i64,
     next_pid: i64,
     version: i8,
     believers: Vec<Believer>,
-    /// Every session that a new InitProducerId got: never twice.
+    /// Every session issued so far. A new producer must never get one of these.
     handed: BTreeSet<Session>,
     highest: BTreeMap<ProducerId, ProducerEpoch>,
-    /// Directions of markers by producer and number.
+    /// The types of the markers written (`true` for COMMIT), by producer and transaction number.
     markers: BTreeMap<(ProducerId, u64), BTreeSet<bool>>,
-    /// What clients were told of an end, by producer and number.
+    /// The outcomes that EndTxn acknowledged, by producer and transaction number.
     told: BTreeMap<(ProducerId, u64), bool>,
     last_seq: BTreeMap<ProducerId, u64>,
     finished: u32,
@@ -94,7 +94,7 @@ impl Run {
         }
     }
 
-    /// Writes a change. `false`: a crash came before, or behind it, and nobody is told.
+    /// Writes a change. Returns `false` on a crash before or after the write: no response is sent.
     fn write(&mut self, change: &Change) -> bool {
         if self.random.one_in(12) {
             self.crash();
@@ -104,7 +104,7 @@ impl Run {
             self.check(next);
         }
         self.check_end(change);
-        // Through the file, as a reader finds it.
+        // Round-trip the entry through the file format.
         self.file = change.next.as_ref().map(|next| {
             let file = TxnEntryFile::of(next, &Extra::new());
             file.field("x").unwrap();
@@ -119,7 +119,8 @@ impl Run {
         true
     }
 
-    /// What is open ends by a decision only, and nobody but its client ends it at its own epoch.
+    /// An open transaction ends only through Prepare*. Unless its client ends it, the epoch is
+    /// bumped.
     fn check_end(&self, change: &Change) {
         let open = self
             .memory
@@ -148,7 +149,7 @@ impl Run {
         self.memory.clone_from(&self.file);
     }
 
-    /// What holds of every state that is written.
+    /// Checks the invariants of every state that is written.
     fn check(&mut self, next: &TxnEntry) {
         let highest = self.highest.entry(next.pid).or_insert(next.epoch);
         assert!(next.epoch >= *highest, "the epoch goes back: {next:?}");
@@ -161,13 +162,13 @@ impl Run {
             let same = owed_by(before).is_none_or(|before| before == owed);
             assert!(same, "decided twice: {before:?} {next:?}");
             if before.state == TxnState::Ongoing {
-                assert_eq!(before.partitions, owed.partitions, "what is owed was lost");
-                assert_eq!(before.groups, owed.groups, "what is owed was lost");
+                assert_eq!(before.partitions, owed.partitions, "partitions were lost");
+                assert_eq!(before.groups, owed.groups, "groups were lost");
             }
         }
     }
 
-    /// Carries out what is decided; a crash may come anywhere.
+    /// Writes the markers of a prepared transaction and completes it. May crash at any step.
     fn finish(&mut self) {
         let Some(entry) = self.memory.clone() else {
             return;
@@ -192,7 +193,7 @@ impl Run {
         let change = complete(&entry, &plan, &ctx).unwrap();
         let next = change.next.unwrap();
         self.check(&next);
-        // Derivable: in force at once, written with the next change.
+        // Complete* is derivable: it takes effect immediately and is saved with the next change.
         self.memory = Some(next);
         self.finished += 1;
     }
@@ -216,7 +217,7 @@ impl Run {
         self.write(&change);
     }
 
-    /// Asks until there is an answer, as a request that waits does. `None`: no answer.
+    /// Evaluates a request until it has a response. Returns `None` if a crash loses the response.
     fn ask<R: Clone>(
         &mut self,
         decide: impl Fn(Option<&TxnEntry>, &Ctx) -> Decision<R>,
@@ -272,7 +273,7 @@ impl Run {
         };
         assert!(
             session.epoch.0 <= EPOCH_LAST,
-            "{session:?} is that of a fence"
+            "{session:?} has a fence epoch"
         );
         if claimed.pid.0 < 0 {
             assert!(
@@ -306,7 +307,7 @@ impl Run {
         } else {
             self.ask(|entry, ctx| add_partitions(entry, at, &asked, class, None, ctx))
         };
-        // While it waited, what was prepared may have been finished.
+        // Check after the request, because a prepared transaction may complete while it waits.
         let current = self.is_current(at);
         match reply {
             Some(Ok(added)) => {
@@ -353,12 +354,12 @@ impl Run {
         let Some(Ok(reply)) = reply else { return };
         if let Some(key) = before.filter(|_| begun) {
             let told = *self.told.entry(key).or_insert(request.commit);
-            assert_eq!(told, request.commit, "told both: {key:?}");
+            assert_eq!(told, request.commit, "two outcomes: {key:?}");
             let written = &self.markers[&key];
-            assert_eq!(*written, BTreeSet::from([told]), "told before it was so");
+            assert_eq!(*written, BTreeSet::from([told]), "acknowledged too early");
         }
         if let Some(next) = reply {
-            assert!(next.epoch.0 <= EPOCH_LAST, "{next:?} is that of a fence");
+            assert!(next.epoch.0 <= EPOCH_LAST, "{next:?} has a fence epoch");
             self.handed.insert(next);
             self.believers[who].session = next;
         }
@@ -384,14 +385,14 @@ impl Run {
                 self.now_ms += i64::try_from(self.random.next(800)).unwrap();
                 self.reap();
             }
-            // An administrator's, which nobody uses.
+            // Force termination: an administrator starts a session that no producer uses.
             18 if self.random.one_in(8) => {
                 self.new_session(none);
             }
             19 => self.crash(),
             _ => {}
         }
-        // Near the end of the epochs, now and then.
+        // Occasionally jump close to the last epoch.
         if self.random.one_in(40)
             && let Some(entry) = &mut self.memory
             && entry.state == TxnState::Empty
@@ -410,7 +411,7 @@ impl Run {
         });
     }
 
-    /// Nothing new comes: everything that is decided is carried out.
+    /// Without new requests, every transaction must time out or complete.
     fn settle(&mut self) {
         for _ in 0..200 {
             self.finish();
@@ -441,7 +442,7 @@ fn random_lives_keep_every_promise() {
             (run.finished, run.crashes, run.told.len())
         });
         let Ok(counts) = run else {
-            panic!("seed {seed} breaks a promise: TXN_SEED={seed} repeats it");
+            panic!("seed {seed} violates an invariant; rerun with TXN_SEED={seed}");
         };
         finished += counts.0;
         crashes += counts.1;

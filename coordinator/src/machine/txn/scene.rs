@@ -1,4 +1,4 @@
-//! States and requests for the tests of this machine.
+//! States and requests for the tests of the transaction state machine.
 
 use std::collections::BTreeSet;
 
@@ -83,7 +83,7 @@ pub(super) fn ongoing(epoch: i16) -> TxnEntry {
     }
 }
 
-/// The entry afterwards: what a decision persists, or what was.
+/// The entry that the decision persists, or `before` if it persists nothing.
 pub(super) fn after<R>(before: &TxnEntry, decision: &Decision<R>) -> TxnEntry {
     match decision {
         Decision::Persist(change, _) => change.next.clone().unwrap(),
@@ -99,7 +99,7 @@ pub(super) fn local(entry: &TxnEntry) -> Plan {
     )
 }
 
-/// Carries a decision out, all of it here.
+/// Completes a prepared transaction whose partitions and groups are all local.
 pub(super) fn finish(entry: &TxnEntry, ctx: &Ctx) -> TxnEntry {
     let change = complete(entry, &local(entry), ctx).unwrap();
     change.next.unwrap()
@@ -119,7 +119,7 @@ pub(super) fn completed(epoch: i16, version: i16, commit: bool) -> TxnEntry {
     finish(&prepared(epoch, version, commit), &ctx(level))
 }
 
-/// Completed here, and owed by broker 1.
+/// A completed transaction whose markers broker 1 has not confirmed yet.
 pub(super) fn owed(epoch: i16, version: i16, commit: bool) -> TxnEntry {
     let entry = prepared(epoch, version, commit);
     let remote = |_: &str, _: Option<Uuid>, _: i32| Home::Broker(store_adapter::ids::BrokerId(1));
@@ -145,7 +145,7 @@ pub(super) fn code(error: TxnError) -> i16 {
     }
 }
 
-/// A decision in one word: an answer, a code, `wait 51` or `finish`.
+/// Formats a decision, starting with its Kafka error code if it has one.
 pub(super) fn told<R: Clone>(decision: &Decision<R>, show: impl Fn(&R) -> String) -> String {
     match decision {
         Decision::Answer(reply) | Decision::Persist(_, Then::Answer(reply)) => {

@@ -75,7 +75,7 @@ fn t10_one_rotation_at_32766() {
         init_told(Some(&rotated), &init(4, (PID, 32_766)), 2),
         "0 (900, 0)"
     );
-    // What the first answer did not come to publish, the next ones do, whoever asks.
+    // The first request may not have published the fence, so any later one publishes it again.
     for claim in [(PID, 32_766), NONE] {
         let again = init_producer_id(Some(&rotated), &init(4, claim), &ctx(2));
         let Decision::Persist(change, _) = &again else {
@@ -83,7 +83,7 @@ fn t10_one_rotation_at_32766() {
         };
         assert!(change.fences.contains(&fence), "{:?}", change.fences);
     }
-    // A claim that nobody was ever told.
+    // This producer ID and epoch were never issued.
     assert_eq!(
         init_told(Some(&rotated), &init(4, (SPARE, 32_766)), 2),
         "90"
@@ -125,7 +125,7 @@ fn t11_a_new_session_aborts_what_is_open() {
             init_told(Some(&aborted), &init(4, NONE), version),
             "0 (100, 3)"
         );
-        // The session that was fenced: it may go on only where its protocol lets it.
+        // The fenced producer may resume only with transaction version 2.
         let resumed = init_told(Some(&aborted), &init(4, (PID, 1)), version);
         assert_eq!(resumed, if version == 2 { "0 (100, 2)" } else { "90" });
     }
@@ -143,7 +143,7 @@ fn a_fence_at_the_last_epoch() {
         let aborted = finish(&aborting, &ctx(version));
         let request = init(4, NONE);
         assert_eq!(init_told(Some(&aborted), &request, version), next);
-        // Nobody ever gets 32767.
+        // Epoch 32767 is never returned to a client.
         let retried = end_told(Some(&aborted), &end(5, PID, 32_766, false));
         assert_eq!(retried, if version == 2 { "0 (900, 0)" } else { "90" });
         let other = end_told(Some(&aborted), &end(5, PID, 32_766, true));
@@ -290,15 +290,16 @@ fn told2(decision: &Decision<EndReply>) -> String {
 fn version_5_behind_a_decision_of_version_3() {
     for commit in [true, false] {
         let done = completed(1, 3, commit);
-        // The opposite is told from the epoch alone; what was decided is another session's, which
-        // gives away neither its outcome nor its epoch.
+        // With the previous epoch, the opposite decision gets INVALID_TXN_STATE (48). The same
+        // decision gets PRODUCER_FENCED (90), because the transaction and the current epoch belong
+        // to another session.
         assert_eq!(end_told(Some(&done), &end(5, PID, 0, !commit)), "48");
         assert_eq!(end_told(Some(&done), &end(5, PID, 0, commit)), "90");
         assert_eq!(end_told(Some(&done), &end(5, PID, 1, true)), "48");
         let told = end_told(Some(&done), &end(5, PID, 1, false));
         assert_eq!(told, "0 (100, 2) when finished, 15 if late");
         assert_eq!(end_told(Some(&done), &end(5, PID, 2, commit)), "90");
-        // A session that went on by itself (KIP-360) had the epoch before.
+        // A producer that bumped its own epoch (KIP-360) did hold the previous one.
         let own = TxnEntry {
             last_epoch: Some(ProducerEpoch(0)),
             ..done
@@ -317,7 +318,7 @@ fn t28_and_t29_ending_at_the_last_epoch() {
     assert_eq!((owed.pid.0, owed.marker_epoch.0), (PID, 32_767));
     let waits = end_told(Some(&preparing), &end(5, PID, 32_766, true));
     assert_eq!(waits, "waits 2000 ms, then 15");
-    // The answer outran a crash: the client has the new id, the file not yet.
+    // A crash after the response: the client has the new producer ID, but the file has the old one.
     let told = "waits 100 ms, then 51";
     assert_eq!(end_told(Some(&preparing), &end(5, SPARE, 0, false)), told);
     assert_eq!(
@@ -397,7 +398,7 @@ fn t37_and_t44_nothing_begins_before_the_last_is_finished() {
         let init = init_told(Some(&entry), &init(4, NONE), 1);
         assert_eq!(init, "waits 100 ms, then 51");
     }
-    // The retry of what is finished is answered, whatever is owed.
+    // A retry of the completed EndTxn succeeds even while markers are pending.
     let done = owed(1, 3, true);
     assert_eq!(end_told(Some(&done), &end(3, PID, 1, true)), "0 (-1, -1)");
     let done = owed(1, 5, true);
@@ -438,7 +439,7 @@ fn t61_groups_that_were_not_added() {
 
 #[test]
 fn t67_force_termination() {
-    // It is a new session, which its administrator does not use.
+    // Force termination is an InitProducerId whose session the administrator does not use.
     let open = ongoing(1);
     let decision = init_producer_id(Some(&open), &init(5, NONE), &ctx(2));
     let aborted = finish(&after(&open, &decision), &ctx(2));
@@ -504,7 +505,7 @@ fn what_is_owed_goes_only_with_proof() {
     for wrong in wrong {
         assert_eq!(confirm(&entry, &wrong, 5, all), None, "{wrong:?}");
     }
-    // A partition of a topic that had the name before, or none of it.
+    // Neither an earlier topic with the same name nor an empty confirmation counts.
     let mut other = all.clone();
     for id in other.topic_ids.values_mut() {
         *id = Uuid::from_u128(99);
@@ -539,14 +540,14 @@ fn a_deleted_topic_voids_its_marker_and_a_missing_one_does_not() {
     let deleted = plan(&owed, |_, _, _| Home::Deleted, |_| Home::Here);
     assert_eq!(deleted.void, partitions("A", &[0]));
     assert!(complete(&preparing, &deleted, &ctx(1)).is_some());
-    // Of an older volume, which knows no id.
+    // Entries from older volumes have no topic IDs, so deletion cannot be proved.
     let mut owed = owed;
     owed.topic_ids.clear();
     let deleted = plan(&owed, |_, _, _| Home::Deleted, |_| Home::Here);
     assert_eq!(complete(&preparing, &deleted, &ctx(1)), None);
 }
 
-/// A name says nothing once its topic was deleted and made anew: markers go by the topic's id.
+/// Markers are routed by topic ID, because a deleted topic's name may be reused.
 #[test]
 fn a_topic_that_was_made_anew_is_another_one() {
     let entry = ongoing(1);

@@ -1,4 +1,4 @@
-//! Fences over files that fail as they are told to.
+//! Tests of the fence service, over fake files with injected failures.
 
 use std::collections::BTreeMap;
 
@@ -13,9 +13,9 @@ struct Fake {
     own: Mutex<FencesFile>,
     others: Mutex<Vec<(BrokerId, Arc<FencesFile>)>>,
     writes: Mutex<Vec<usize>>,
-    /// How the next replaces fail: whether they happened all the same.
+    /// Failures for the next writes; `true` if the write is applied despite the error.
     failures: Mutex<Vec<bool>>,
-    /// Replaces wait until they are let go.
+    /// If set, the next write waits for this notification.
     hold: Mutex<Option<Arc<Notify>>>,
 }
 
@@ -37,7 +37,7 @@ impl FenceFiles for Fake {
             }
             self.writes.lock().push(file.fences.len());
             match failure {
-                Some(_) => Err(FenceFileError::Unavailable("told to".to_owned())),
+                Some(_) => Err(FenceFileError::Unavailable("injected".to_owned())),
                 None => Ok(()),
             }
         })
@@ -75,11 +75,11 @@ async fn a_fence_is_in_force_when_it_is_published() {
     fences.publish(vec![fence(7, 3)]).await.unwrap();
     assert!(stale(&fences, 7, 2) && !stale(&fences, 7, 3) && !stale(&fences, 8, 0));
     assert!(!stale(&fences, -1, -1));
-    // A lower one changes nothing, and nothing is written for it.
+    // A fence with a lower epoch changes nothing and causes no write.
     fences.publish(vec![fence(7, 2)]).await.unwrap();
     assert!(stale(&fences, 7, 2));
     assert_eq!(*files.writes.lock(), [1]);
-    // It outlives the process, and those of other brokers count as much.
+    // Fences survive a restart, and those of other brokers apply too.
     let later = FencesFile {
         fences: BTreeMap::from([(7, 5), (9, 1)]),
         ..FencesFile::default()
@@ -101,7 +101,7 @@ async fn a_fence_whose_write_failed_is_written_again_and_not_reported_as_publish
         files.failures.lock().push(happened);
         fences.publish(vec![fence(7, 3)]).await.unwrap_err();
         assert!(!stale(&fences, 7, 2));
-        // Also where the file says it already: the sync may be what failed.
+        // The file is rewritten even if it already has the fence, because the sync may have failed.
         fences.publish(vec![fence(7, 3)]).await.unwrap();
         assert!(stale(&fences, 7, 2));
         assert_eq!(*files.writes.lock(), [1, 1]);
@@ -115,7 +115,7 @@ async fn who_could_not_publish_says_so_until_it_can() {
     FenceSink::ready(&fences).await.unwrap();
     *files.failures.lock() = vec![false, false];
     fences.publish(vec![fence(7, 3)]).await.unwrap_err();
-    // It is tried, and fails once more.
+    // The first readiness check retries the write, which fails again.
     FenceSink::ready(&fences).await.unwrap_err();
     FenceSink::ready(&fences).await.unwrap();
     fences.publish(vec![fence(7, 3)]).await.unwrap();
@@ -150,7 +150,7 @@ async fn publications_share_a_write() {
         let task = async move { drop(tell.send(sink.publish(vec![fence(pid, 1)]).await)) };
         drop(Env::real().runtime.spawn("publish", Box::pin(task)));
         waiting.push(told);
-        // Every ask is in the queue before the write that is held is let go.
+        // Queue every request before the held write is released.
         tokio::task::yield_now().await;
     }
     hold.notify_one();
@@ -177,7 +177,7 @@ async fn fences_expire_with_their_producer_ids() {
     assert!(!files.own.lock().fences.contains_key(&7));
 }
 
-/// What is known of transactional ids.
+/// Fixed last-use times of producer IDs; `None` if they are unknown.
 #[derive(Debug)]
 struct Uses(Option<BTreeMap<ProducerId, i64>>);
 
@@ -202,17 +202,17 @@ async fn a_fence_counts_from_the_last_use_of_its_producer() {
         files.own.lock().raise(pid, 3, now_ms - 3 * DAY_MS);
     }
     let fences = start(&files);
-    // Nothing goes while nobody can say.
+    // No fence expires while the last-use times are unknown.
     fences.load().await.unwrap();
     fences.poll(Arc::new(Uses(None))).await.unwrap();
     assert!((7..=9).all(|pid| stale(&fences, pid, 2)));
-    // The session of 7 goes on, that of 8 has not done anything for long, 9 is nobody's.
+    // Producer 7 is active, 8 has been idle for too long, and 9 has no transactional ID.
     let known = uses([(7, now_ms), (8, now_ms - 2 * DAY_MS)]);
     fences.poll(known).await.unwrap();
     assert!(stale(&fences, 7, 2) && !stale(&fences, 8, 2) && !stale(&fences, 9, 2));
     let left: Vec<i64> = files.own.lock().fences.keys().copied().collect();
     assert_eq!(left, [7]);
-    // It is known from then on.
+    // The last use of producer 7 was recorded, so it need not be reported again.
     fences.poll(uses([])).await.unwrap();
     assert!(stale(&fences, 7, 2));
 }

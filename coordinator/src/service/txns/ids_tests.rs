@@ -1,4 +1,4 @@
-//! A file that is made from the one before is the one that would be made anew.
+//! Checks that an incrementally edited slot file equals one serialized from scratch.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -10,7 +10,7 @@ use crate::machine::txn::Client;
 use crate::volume::format::{decode, encode};
 
 const NAMES: [&str; 6] = ["a", "a\u{1}", "b\"", "ba", "\u{e9}", "z"];
-/// A field that nobody knows is kept.
+/// The initial file. Its unknown field `zz` must be preserved.
 const FIRST: &str = concat!(
     r#"{"b\"":{"pid":1,"epoch":0,"transactionTimeoutMs":5,"lastUpdateMs":6,"zz":[1]},"#,
     r#""z":{"pid":1,"epoch":0,"transactionTimeoutMs":5,"lastUpdateMs":6}}"#
@@ -18,11 +18,11 @@ const FIRST: &str = concat!(
 
 #[derive(Debug, Clone)]
 enum Step {
-    /// An entry is in force that is derived.
+    /// Applies a derivable change in memory.
     Put(usize, u8),
-    /// A write begins; `None`: the id goes.
+    /// Starts a write; `None` removes the ID.
     Write(BTreeMap<usize, Option<u8>>),
-    /// It ends; whether it was done.
+    /// Ends the write; `true` if it succeeded.
     End(bool),
 }
 
@@ -36,7 +36,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Longer and shorter ones.
+/// An entry whose serialized length depends on `version`.
 fn entry(version: u8) -> TxnEntry {
     let id = "c".repeat(usize::from(version));
     TxnEntry {
@@ -69,7 +69,7 @@ fn file(entries: &Entries) -> Bytes {
 
 #[test]
 fn an_idle_id_is_small() {
-    // What an allocator gives for a bit more is a fourth more.
+    // The allocator's next size class is 25% larger.
     assert!(size_of::<Known>() <= 256);
     assert!(size_of::<Cell>() <= 16);
 }

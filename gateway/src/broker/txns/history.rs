@@ -28,7 +28,7 @@ pub use crate::metrics::HistoryCounters;
 const QUEUE_MAX: usize = 4096;
 /// Maximum partitions and groups in all queued transitions; further transitions are dropped.
 const QUEUE_NAMES_MAX: usize = 1 << 18;
-/// The time between rounds of writes under load. A thread wake-up and a write for each transition
+/// The time between batches of writes under load. A thread wake-up and a write for each transition
 /// would cost a fifteenth of the broker's CPU time.
 const ROUND_INTERVAL: Duration = Duration::from_millis(50);
 /// Burst allowance, so that a quiet broker writes each transition immediately.
@@ -39,7 +39,7 @@ const FILE_BYTES_MAX: u64 = 256 << 10;
 const SLOT_BYTES_MAX: u64 = 1 << 20;
 /// Files retained per slot.
 const SLOT_FILES_MAX: usize = 64;
-/// Largest file that is read. One round with many partitions can far exceed the roll size.
+/// Largest file that is read. One batch with many partitions can far exceed the roll size.
 const READ_BYTES_MAX: u64 = 64 << 20;
 /// How long entries are dropped after a failed write.
 const PAUSE: Duration = Duration::from_secs(5);
@@ -200,7 +200,7 @@ struct Keeper {
 impl Keeper {
     async fn run(mut self, mut queue: mpsc::Receiver<Order>) {
         let mut next = None;
-        // Each round adds its interval. Rounds wait once this is over `BURST` ahead of the clock.
+        // Each batch adds its interval. Batches wait once this is over `BURST` ahead of the clock.
         let mut due = Duration::ZERO;
         loop {
             let first = match next.take() {
@@ -211,7 +211,7 @@ impl Keeper {
                 None => return,
                 Some(Order::Flush(done)) => drop(done),
                 Some(Order::Read(slot, id, reply)) => {
-                    // The reader ended a round early. The rest of that round does not wait again.
+                    // The read ended a batch early. The rest of that batch does not wait again.
                     due = due.saturating_sub(ROUND_INTERVAL);
                     let read = self.read(slot, &id).await;
                     if reply.send(read.map_err(|error| error.to_string())).is_err() {

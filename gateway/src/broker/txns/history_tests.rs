@@ -48,7 +48,7 @@ async fn what_is_recorded_is_read_by_id_over_restarts() {
     assert_eq!(read(&first, "tx").await, (vec![1, 3], 0));
     assert_eq!(read(&first, "a/b: \u{1f980}\n\"").await, (vec![2], 0));
     drop(first);
-    // A torn end loses its line, and no other.
+    // A torn write at the end of a file loses only its own line.
     let torn = Place::TxnHistory(SLOT, "1.1".parse().unwrap(), 0).path();
     let file = volume.open_write(&torn).await.unwrap();
     let size = file.size().await.unwrap();
@@ -67,7 +67,7 @@ async fn a_slot_keeps_its_newest_files_only() {
     let long = "t".repeat(200 << 10);
     for seq in 1..=40 {
         history.record(SLOT, "tx", &transition(seq, &long));
-        // Each in a round of its own.
+        // The read ends the batch, so each transition gets its own write.
         history.read(SLOT, "tx").await.unwrap();
     }
     let (seqs, unreadable) = read(&history, "tx").await;
@@ -84,7 +84,7 @@ async fn a_slot_keeps_its_newest_files_only() {
     assert_eq!(files.len(), 64);
 }
 
-/// Refuses writes to the history.
+/// Fails every write with a full disk.
 #[derive(Debug)]
 struct Full;
 
@@ -111,7 +111,7 @@ async fn what_the_volume_does_not_take_is_counted_and_stops_nobody() {
     assert_eq!(history.counters().failed.load(Ordering::Relaxed), 3);
 }
 
-/// Holds every listing until it is let go.
+/// Blocks every directory listing until the semaphore is closed.
 #[derive(Debug)]
 struct Stuck(Arc<Semaphore>);
 
@@ -135,7 +135,7 @@ async fn a_full_queue_drops_and_counts() {
     let history = start(&slow, 1);
     let sent = u64::try_from(QUEUE_MAX).unwrap() + 10;
     let record = async {
-        // The task is stuck in the listing of the read, or comes to it first.
+        // The I/O task handles the read first, and blocks in its directory listing.
         for seq in 1..=sent {
             history.record(SLOT, "tx", &transition(seq, "a"));
         }
