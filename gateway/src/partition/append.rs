@@ -363,7 +363,7 @@ mod tests {
         let led = lead(&store, 1).await;
         let budget = Arc::new(Semaphore::new(3));
         let admitted = || Admitted::from(Arc::clone(&budget).try_acquire_owned().unwrap());
-        // Nothing else runs before the first is awaited.
+        // No other task runs until the first ticket is awaited.
         let first = led.append(&batch(0), admitted());
         let again = led.append(&batch(0), admitted());
         let gap = led.append(&batch(5), admitted());

@@ -1,5 +1,5 @@
-//! What retention and compaction look at, while there is nothing to be done: as good as nothing,
-//! however much is stored.
+//! Retention and compaction checks read almost no index entries while they have no work, whatever
+//! the size of the log. Also tests config changes during a compaction pass.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -8,7 +8,7 @@ use super::overtaken_tests::{HeldStore, append, lead, store};
 use super::*;
 
 const BATCHES: i64 = 200;
-/// The time of the first batch; the others follow, one a ms.
+/// Timestamp of the first batch. Each later batch is 1 ms newer.
 const BEGAN_MS: i64 = 100_000_000;
 
 async fn filled() -> (Arc<HeldStore>, Arc<Partition>) {
@@ -28,19 +28,19 @@ async fn retention_looks_at_one_piece_once_while_nothing_goes() {
         retention_ms: 1_000,
         ..RetentionRules::default()
     };
-    // The first batches are old enough already, but not those in the same segment behind them.
+    // The first batches pass `retention.ms`, but later ones in the same segment do not.
     for (since, expected) in [(500, 1), (1_001, 0), (1_150, 0)] {
         let looked = led.apply_retention(rules, BEGAN_MS + since).await;
         assert_eq!((looked, told()), (Ok(None), expected), "{since}");
     }
-    // By size: each is less than that, and all are.
+    // The log is smaller than `retention.bytes`.
     let most = RetentionRules {
         retention_bytes: 1 << 30,
         ..rules
     };
     let looked = led.apply_retention(most, BEGAN_MS + 500).await;
     assert_eq!((looked, told()), (Ok(None), 0));
-    // A segment that is smaller than what is old goes.
+    // With smaller segments, those that hold only expired batches are deleted.
     let small = RetentionRules {
         segment_bytes: 1_000,
         ..rules
@@ -48,7 +48,7 @@ async fn retention_looks_at_one_piece_once_while_nothing_goes() {
     let looked = led.apply_retention(small, BEGAN_MS + 1_100).await;
     let start = looked.unwrap().unwrap();
     assert!((50..=100).contains(&start), "{start}");
-    // From there on it is looked again, once.
+    // The log start offset moved, so the new first piece is read once.
     told();
     for expected in [1, 0] {
         let looked = led.apply_retention(rules, BEGAN_MS + 1_100).await;
@@ -78,7 +78,7 @@ async fn compaction_looks_at_no_piece_while_too_little_is_new() {
         let done = led.compact(pass(WHOLE, i64::MAX)).await;
         assert_eq!((done, told()), (Ok(None), 0));
     }
-    // That nothing has waited too long, the first piece says, and it is asked once.
+    // Checking `max.compaction.lag.ms` reads the first piece once, and caches its timestamp.
     let until_now = Env::real().clock.wall_ms() - BEGAN_MS;
     for expected in [1, 0] {
         let done = led.compact(pass(WHOLE, until_now + 3_600_000)).await;
@@ -103,7 +103,8 @@ async fn what_is_not_to_be_compacted_any_more_stays() {
         bytes_per_second: None,
     };
     let (_, led) = filled().await;
-    // What the configs are when it is looked at, handed over, and before a part is replaced.
+    // `min.compaction.lag.ms` at planning, at submission to the store, and before a part is
+    // replaced. `None` means that the topic is not compacted.
     for (configs, goes) in [
         ([Some(0), None, None], false),
         ([Some(0), Some(5), Some(5)], false),

@@ -1,4 +1,4 @@
-//! Reads that a trim overtakes: the log begins elsewhere when the store's answer is used.
+//! Reads that race with a trim: the log start offset moves before the store's result is used.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -20,21 +20,21 @@ use super::testing::{LOG, NOBODY, SHARD, header, lead_on};
 use super::*;
 use crate::protocol::admitted::Admitted;
 
-/// Where an answer of the store waits: it is told, and then let go.
+/// Pauses a store call: it signals `reached`, then waits for `go_on`.
 #[derive(Debug)]
 struct Gate {
     reached: oneshot::Sender<()>,
     go_on: oneshot::Receiver<()>,
 }
 
-/// A store whose next answer to a question about records is held, when it is made already.
+/// A store that can pause its next read, usually after the result has been computed.
 #[derive(Debug)]
 pub(super) struct HeldStore {
     inner: MemoryStore,
     gate: SyncMutex<Option<Gate>>,
-    /// Only what finds a record of that time or later is held.
+    /// `find_time` pauses only if it finds a batch for this timestamp or a later one.
     from_ms: SyncMutex<i64>,
-    /// How many pieces it told.
+    /// The number of pieces returned.
     pub(super) told: AtomicUsize,
 }
 
@@ -63,7 +63,7 @@ impl HeldStore {
         }
     }
 
-    /// Runs `asks`, and while the store's next answer is held, `meanwhile`.
+    /// Runs `asks`, and runs `meanwhile` while the store's next read is paused.
     async fn overtaken<T>(
         &self,
         asks: impl Future<Output = T>,
@@ -131,7 +131,7 @@ impl LogStore for HeldStore {
         max_bytes: usize,
         upto: i64,
     ) -> StoreFuture<'_, Vec<StoredBatch>> {
-        // Of one byte: a look at one batch, which the trim makes fail.
+        // A one-byte read probes a single batch. Pause before it, so that the trim makes it fail.
         let late: StoreFuture<'_, _> =
             Box::pin(async move { self.inner.read(id, from, max_bytes, upto).await });
         self.held(late, max_bytes == 1)
@@ -214,7 +214,7 @@ pub(super) async fn lead(store: &Arc<HeldStore>, epoch: u32) -> Arc<Partition> {
     lead_on(store.clone(), Env::real(), epoch, Arc::default()).await
 }
 
-/// Appends one record, of a transaction of producer 7 or of none.
+/// Appends one record. With a sequence number, it belongs to a transaction of producer 7.
 pub(super) async fn append(led: &Arc<Partition>, transactional: Option<i32>, timestamp: i64) {
     let header = BatchHeader {
         base_timestamp: timestamp,
@@ -252,19 +252,19 @@ async fn a_read_that_a_trim_overtook_shows_no_aborted_record() {
         let led = led.clone();
         async move { led.delete_records(upto).await.map(|_| ()).unwrap() }
     };
-    // Up to behind the marker: the transaction is forgotten.
+    // A trim past the marker drops the aborted transaction from the index.
     let read = led.read(0, 1 << 20, Isolation::ReadCommitted);
     let read = store.overtaken(read, trimmed(3)).await;
     assert_eq!(read.unwrap_err(), ReadError::OffsetOutOfRange);
     let read = led.read_within(3, 1 << 20, Isolation::ReadCommitted).await;
     assert_eq!(read.unwrap().aborted.unwrap(), []);
-    // Not so far: what was read is answered, with what is known of it.
+    // A trim up to the fetch offset keeps the aborted transaction, so the read succeeds.
     append(&led, Some(2), 1).await;
     abort(&led, 2).await;
     let read = led.read(4, 1 << 20, Isolation::ReadCommitted);
     let read = store.overtaken(read, trimmed(4)).await.unwrap();
     assert_eq!(read.aborted.unwrap(), [(7, 4)]);
-    // Who sees everything needs no list.
+    // `read_uncommitted` needs no list of aborted transactions, so any trim is harmless.
     let read = led.read(4, 1 << 20, Isolation::ReadUncommitted);
     let read = store.overtaken(read, trimmed(6)).await.unwrap();
     assert_eq!((read.batches.len(), read.aborted), (2, None));
@@ -284,13 +284,13 @@ async fn an_offset_that_a_trim_overtook_is_looked_for_again() {
     let isolation = Isolation::ReadUncommitted;
     let found = store.overtaken(led.at_time(45, isolation), trim(1)).await;
     assert_eq!(found.unwrap().offset, 1);
-    // When it is known that some record is of 71 or later, and before it is known which is last.
+    // Trim during the binary search, after it has found a timestamp of at least 71.
     *store.from_ms.lock() = 71;
     let found = store.overtaken(led.max_timestamp(isolation), trim(2)).await;
     *store.from_ms.lock() = 0;
     let found = found.unwrap();
     assert_eq!((found.offset, found.timestamp), (2, 70));
-    // What is there still is answered as it was found; what is nowhere any more, as nowhere.
+    // A match that survives the trim is returned. If no match survives, the result is `NONE`.
     let found = store.overtaken(led.at_time(65, isolation), trim(2)).await;
     assert_eq!(found.unwrap().offset, 2);
     let found = store.overtaken(led.at_time(65, isolation), trim(3)).await;
@@ -307,7 +307,7 @@ async fn the_end_of_an_epoch_is_found_while_the_log_loses_its_beginning() {
         }
     }
     let led = lead(&store, 6).await;
-    // The first look is at the middle of the log, of twelve records.
+    // The binary search first probes the middle of the twelve records, which the trim deletes.
     let trim = async { led.delete_records(8).await.map(|_| ()).unwrap() };
     let end = store.overtaken(led.end_of_epoch(3), trim).await.unwrap();
     assert_eq!((end.epoch, end.end_offset), (3, 8));

@@ -1,4 +1,4 @@
-//! What tests of partitions have in common: one log in one shard of a store in memory.
+//! Shared helpers for partition tests: one log in one shard of an in-memory store.
 
 use std::future::ready;
 use std::sync::Arc;
@@ -24,10 +24,10 @@ pub(super) const LOG: LogId = LogId {
     partition: 0,
 };
 
-/// Id, epoch and first sequence of no producer.
+/// Producer ID, epoch and base sequence of a non-idempotent producer.
 pub(super) const NOBODY: (i64, i16, i32) = (-1, -1, -1);
 
-/// The header of a batch of one record without a time.
+/// The header of a batch of one record with timestamp 0.
 pub(super) fn header(attributes: i16, (id, epoch, sequence): (i64, i16, i32)) -> BatchHeader {
     BatchHeader {
         base_offset: 0,
@@ -60,7 +60,7 @@ impl SnapshotFiles for NoSnapshots {
     }
 }
 
-/// A store with [`LOG`], which nobody leads.
+/// A store that holds an empty [`LOG`] without a leader.
 pub(super) async fn created() -> Arc<MemoryStore> {
     let store = Arc::new(MemoryStore::new());
     create_log(&store).await;
@@ -76,12 +76,12 @@ async fn create_log(store: &MemoryStore) {
     store.create(LOG, "t", SHARD).await.unwrap();
 }
 
-/// Leads [`LOG`] under an epoch.
+/// Opens [`LOG`] as its leader, with the given leader epoch.
 pub(super) async fn lead(store: &Arc<MemoryStore>, epoch: u32) -> Arc<Partition> {
     lead_fenced(store, epoch, Arc::default()).await
 }
 
-/// The same, where fences are in force.
+/// Like [`lead`], with a fence table.
 pub(super) async fn lead_fenced(
     store: &Arc<MemoryStore>,
     epoch: u32,
@@ -90,7 +90,7 @@ pub(super) async fn lead_fenced(
     lead_on(store.clone(), Env::real(), epoch, fences).await
 }
 
-/// The same on any store, and with any clock.
+/// Like [`lead_fenced`], with any store and environment.
 pub(super) async fn lead_on(
     store: Arc<dyn LogStore>,
     env: Env,
@@ -114,7 +114,7 @@ pub(super) async fn lead_on(
     opened.unwrap()
 }
 
-/// Keeps io tasks instead of running them.
+/// A runtime that collects I/O tasks for the test to run.
 #[derive(Debug)]
 pub(super) struct Kept {
     real: Arc<dyn Runtime>,
@@ -131,7 +131,7 @@ impl std::fmt::Debug for Tasks {
 }
 
 impl Kept {
-    /// What it has.
+    /// Removes and returns the collected tasks.
     pub(super) fn take(&self) -> Vec<BoxFuture<'static, ()>> {
         std::mem::take(&mut self.tasks.lock().0)
     }
@@ -148,7 +148,7 @@ impl Runtime for Kept {
     }
 }
 
-/// Leads [`LOG`], which it creates, with what keeps the io tasks.
+/// Creates [`LOG`] and opens it on a runtime that collects I/O tasks.
 pub(super) async fn lead_keeping(store: Arc<MemoryStore>) -> (Arc<Partition>, Arc<Kept>) {
     create_log(&store).await;
     let real = Env::real();
@@ -161,11 +161,11 @@ pub(super) async fn lead_keeping(store: Arc<MemoryStore>) -> (Arc<Partition>, Ar
     (led, kept)
 }
 
-/// Numbers that look random, the same for the same seed.
+/// A deterministic pseudo-random number generator.
 pub(super) struct Numbers(pub(super) u64);
 
 impl Numbers {
-    /// One of `0..below`.
+    /// Returns a number in `0..below`.
     pub(super) fn below(&mut self, below: i64) -> i64 {
         self.0 = self
             .0

@@ -91,7 +91,7 @@ async fn a_marker_ends_the_transaction_and_is_what_clients_read() {
 async fn a_marker_is_written_once_and_stands_behind_the_batch_that_it_ends() {
     let store = created().await;
     let led = lead(&store, 1).await;
-    // Nothing is awaited: all of it is queued.
+    // Nothing is awaited yet, so all four are queued together.
     let opened = put(&led, &txn_batch(7, 0, 0));
     let first = led.append_marker(marker(7, 0, true, 1));
     let again = led.append_marker(marker(7, 0, true, 1));
@@ -102,12 +102,12 @@ async fn a_marker_is_written_once_and_stands_behind_the_batch_that_it_ends() {
     assert_eq!(base(again).await, Ok(-1));
     assert_eq!(base(next).await, Ok(2));
     assert_eq!(ends(&led), (3, 2));
-    // Durable now; one of an earlier transaction comes too late to end this one.
+    // Neither a duplicate marker nor one of an earlier transaction ends the open transaction.
     for late in [marker(7, 0, true, 1), marker(7, 0, false, 0)] {
         assert_eq!(base(led.append_marker(late)).await, Ok(-1));
     }
     assert_eq!(ends(&led), (3, 2));
-    // The log alone says so too.
+    // The same holds after the state is rebuilt from the log alone.
     let replayed = lead(&store, 2).await;
     assert_eq!(ends(&replayed), (3, 2));
     assert_eq!(
@@ -133,26 +133,26 @@ async fn markers_are_judged_by_epoch_then_by_coordinator() {
         coordinator_epoch,
         txn_seq: None,
     };
-    // T43: it makes an unknown producer known.
+    // A marker creates the state of an unknown producer.
     assert_eq!(base(led.append_marker(admin(3, 9))).await, Ok(0));
     assert_eq!(
         led.snapshot().image.entries[&ProducerId(7)].epoch,
         ProducerEpoch(3)
     );
-    // T40.
+    // An older coordinator epoch or producer epoch is rejected.
     let fenced = base(led.append_marker(admin(3, 8))).await;
     assert_eq!(fenced, Err(AppendError::CoordinatorFenced));
     let stale = base(led.append_marker(admin(2, 9))).await;
     assert_eq!(stale, Err(AppendError::StaleEpoch));
-    // One without a number is written every time.
+    // A marker without `txn_seq` is never deduplicated.
     assert_eq!(base(led.append_marker(admin(3, 9))).await, Ok(1));
-    // A coordinator whose transaction has nothing here that is still open is done.
+    // A coordinator's marker with an old epoch is a no-op while no transaction is open.
     assert_eq!(base(led.append_marker(marker(7, 2, true, 1))).await, Ok(-1));
     put(&led, &txn_batch(7, 3, 0)).outcome().await.unwrap();
     let stale = base(led.append_marker(marker(7, 2, true, 1))).await;
     assert_eq!(stale, Err(AppendError::StaleEpoch));
     assert_eq!(ends(&led), (3, 2));
-    // T32: a marker raises the epoch.
+    // A marker raises the producer epoch.
     assert_eq!(base(led.append_marker(marker(7, 4, false, 1))).await, Ok(3));
     let old = base(put(&led, &txn_batch(7, 3, 1))).await;
     assert_eq!(old, Err(AppendError::StaleEpoch));
@@ -181,12 +181,12 @@ async fn numbers_that_are_counted_again_under_a_higher_epoch_end_what_is_open() 
     let led = lead(&store, 1).await;
     assert_eq!(base(put(&led, &txn_batch(7, 0, 0))).await, Ok(0));
     assert_eq!(base(led.append_marker(marker(7, 0, true, 50))).await, Ok(1));
-    // The slot is restored as it was at number 3; the next session has the next epoch.
+    // The slot is restored from a backup taken at `txn_seq` 3. The next session has epoch 1.
     assert_eq!(base(put(&led, &txn_batch(7, 1, 0))).await, Ok(2));
     assert_eq!(ends(&led), (3, 2));
     assert_eq!(base(led.append_marker(marker(7, 1, false, 4))).await, Ok(3));
     assert_eq!(ends(&led), (4, 4));
-    // From here on these numbers count: one that is repeated ends nothing.
+    // Deduplication now uses the new numbering, also after a replay of the log.
     for led in [led, lead(&store, 2).await] {
         let again = led.append_marker(marker(7, 1, false, 4));
         assert_eq!(base(again).await, Ok(-1));
@@ -211,7 +211,7 @@ async fn the_word_of_a_coordinator_is_void_for_a_transaction_that_has_its_marker
         .outcome()
         .await
         .unwrap();
-    // Asked behind the marker, of a coordinator that was taken over before it.
+    // After the marker, a replaced coordinator verifies the batch for the ended transaction.
     let next = txn_batch(7, 0, 1);
     let mut guard = led.guard(next.header(), false).unwrap();
     let with = |guard: &Guard| {
@@ -224,7 +224,7 @@ async fn the_word_of_a_coordinator_is_void_for_a_transaction_that_has_its_marker
     guard.approved_for(4);
     assert_eq!(with(&guard).await, Ok(2));
     drop(guard);
-    // A higher epoch has numbers of its own.
+    // A higher epoch may restart the numbering.
     led.append_marker(marker(7, 0, true, 4))
         .outcome()
         .await
@@ -244,7 +244,7 @@ async fn t38_a_guard_is_void_when_a_marker_of_its_producer_came_between() {
     let try_with =
         |guard: &Guard| led.append_opening(&first, Opening::Verified(guard), Admitted::default());
     let guard = led.guard(first.header(), false).unwrap();
-    // That of another producer is no matter.
+    // Another producer's marker does not affect the guard.
     led.append_marker(marker(8, 0, true, 1))
         .outcome()
         .await
@@ -264,7 +264,7 @@ async fn t38_a_guard_is_void_when_a_marker_of_its_producer_came_between() {
         .await
         .unwrap();
     assert_eq!(base(try_with(&guard)).await, Ok(3));
-    // It goes on without asking, and so does its repetition.
+    // Neither a retry nor the transaction's next batch needs verification.
     assert!(led.guard(first.header(), false).is_none());
     assert!(led.guard(txn_batch(7, 0, 1).header(), false).is_none());
     led.append_marker(marker(7, 0, true, 2))
@@ -274,7 +274,7 @@ async fn t38_a_guard_is_void_when_a_marker_of_its_producer_came_between() {
     assert!(led.guard(first.header(), false).is_none());
     assert!(led.guard(txn_batch(7, 0, 1).header(), false).is_some());
     assert!(led.guard(batch(7, 0, 1).header(), false).is_none());
-    // Behind the epoch, before the sequence.
+    // The guard is checked after the epoch, but before the sequence number.
     drop(guard);
     let guard = led.guard(txn_batch(7, 1, 5).header(), false).unwrap();
     led.append_marker(marker(7, 1, true, 3))
@@ -300,7 +300,7 @@ async fn where_epochs_grow_the_marker_of_the_transaction_before_voids_no_guard()
         .unwrap();
     let ticket = led.append_opening(&first, Opening::Verified(&guard), Admitted::default());
     assert_eq!(base(ticket).await, Ok(1));
-    // One that was added by its batch begins at 0, known or not.
+    // With an implicit add, even an unknown producer must start at sequence 0.
     let later = txn_batch(8, 0, 3);
     let guard = led.guard(later.header(), true).unwrap();
     let ticket = led.append_opening(&later, Opening::Verified(&guard), Admitted::default());
@@ -317,7 +317,7 @@ async fn what_nobody_verified_comes_again_and_first() {
     let unasked = |batch: &Batch| led.append(batch, Admitted::default());
     let first = base(unasked(&txn_batch(7, 0, 0))).await;
     assert_eq!(first, Err(AppendError::Unverified));
-    // What was in flight behind it does not take its place.
+    // The next in-flight batch must not overtake the retry.
     assert_eq!(
         base(put(&led, &txn_batch(7, 0, 1))).await,
         Err(AppendError::OutOfOrderSequence)
@@ -347,13 +347,13 @@ async fn a_fence_refuses_data_and_never_a_marker() {
         led.snapshot().image.entries[&ProducerId(7)].epoch,
         ProducerEpoch(1)
     );
-    // The transaction that is open is ended under its own epoch.
+    // The open transaction's marker is accepted, although its epoch is fenced.
     assert_eq!(base(led.append_marker(marker(7, 1, false, 1))).await, Ok(2));
     assert_eq!(base(put(&led, &txn_batch(7, 3, 0))).await, Ok(3));
     assert_eq!(ends(&led), (4, 1));
 }
 
-/// A clock that says when somebody asks it for the time of day.
+/// A clock that signals each read of the wall time.
 #[derive(Debug)]
 struct Telling {
     inner: Arc<dyn Clock>,
@@ -399,7 +399,7 @@ async fn a_fence_that_is_published_before_a_batch_is_ordered_refuses_it() {
             put(&led, &txn_batch(7, 0, 0))
         }
     });
-    // It has begun, and comes to wait for the partition while this thread gives way.
+    // The append reads the clock just before it locks. Yield so that it blocks on the lock.
     is_asked.recv().unwrap();
     for _ in 0..1000 {
         std::thread::yield_now();
@@ -430,7 +430,8 @@ async fn a_long_poll_is_woken_by_a_marker() {
 async fn aborted_transactions_are_listed_for_every_reader_that_can_meet_them() {
     let store = created().await;
     let led = lead(&store, 1).await;
-    // 1 at 0, 2 at 1, 3 at 2; 3 aborts at 3, 2 commits at 4, 3 again at 5, 1 and 3 abort at 6, 7.
+    // Producers 1, 2 and 3 write offsets 0, 1 and 2. Producer 3 aborts at 3, producer 2 commits at
+    // 4, and producer 3 writes again at 5. Producers 1 and 3 abort at 6 and 7.
     for pid in [1, 2, 3] {
         put(&led, &txn_batch(pid, 0, 0)).outcome().await.unwrap();
     }
@@ -463,7 +464,7 @@ async fn aborted_transactions_are_listed_for_every_reader_that_can_meet_them() {
         assert_eq!(from(4).await, [(1, 0), (3, 5)]);
         assert_eq!(from(7).await, [(3, 5)]);
         assert_eq!(from(8).await, []);
-        // One batch only: what begins behind it is of no use.
+        // Transactions that begin after the returned batch are not listed.
         let read = led.read(0, 1, Isolation::ReadCommitted).await.unwrap();
         assert_eq!(read.aborted.unwrap(), [(1, 0)]);
         let read = led.read(0, 1, Isolation::ReadUncommitted).await.unwrap();

@@ -1,4 +1,4 @@
-//! Sessions by their pure functions.
+//! Tests of the fetch session cache.
 
 use super::*;
 
@@ -205,7 +205,7 @@ fn a_session_that_forgets_its_last_partition_ends() {
     );
 }
 
-/// A request for partitions whose entries take `bytes` in all.
+/// A request for partitions whose session entries total `bytes`.
 fn of_bytes(session_id: i32, epoch: i32, first: i32, bytes: usize) -> SessionRequest {
     let count = i32::try_from(bytes / key(0).bytes()).unwrap();
     let partitions: Vec<i32> = (first..first + count).collect();
@@ -215,12 +215,12 @@ fn of_bytes(session_id: i32, epoch: i32, first: i32, bytes: usize) -> SessionReq
 #[test]
 fn sessions_share_a_bounded_amount_of_memory() {
     let mut cache = FetchSessions::new(1000);
-    // More than one session may have: answered without one.
+    // A fetch above the per-session limit is served without a session.
     let plan = cache.plan(of_bytes(0, 0, 0, SESSION_MAX + 1000), 0, 5);
     let plan = plan.unwrap();
     assert_eq!(plan.session_id, 0);
     assert!(plan.wishes.len() > 30_000);
-    // Eight at their limit are all there is.
+    // Eight sessions of the maximum size fill the cache.
     for id in 1..=8 {
         let plan = cache.plan(of_bytes(0, 0, 0, SESSION_MAX), 0, id);
         assert_eq!(plan.unwrap().session_id, i32::try_from(id).unwrap());
@@ -230,7 +230,7 @@ fn sessions_share_a_bounded_amount_of_memory() {
         .unwrap();
     assert_eq!(plan.session_id, 0, "the others are in use");
     assert!(cache.bytes <= TOTAL_MAX);
-    // Idle ones give way, the one that is used stays.
+    // An idle session is evicted; the recently used one is kept.
     cache.plan(request(3, 1, &[]), 100_000, 0).unwrap();
     let plan = cache
         .plan(of_bytes(0, 0, 0, SESSION_MAX), 121_000, 9)

@@ -1,7 +1,7 @@
 //! Log compaction: keeps the newest record of each key.
 //!
-//! A pass is planned (`due.rs`, `plan.rs`), scans the log (`reading.rs`, `scan.rs`), builds a
-//! compaction filter (`survivors.rs`), and has the store rewrite the log through that filter. It
+//! A pass is planned (`due.rs`, `plan.rs`), scans the log (`scanner.rs`, `scan.rs`), builds a
+//! compaction filter (`filter.rs`), and has the store rewrite the log through that filter. It
 //! changes nothing at or after the last stable offset. It also keeps the log's last batch, against
 //! which the newest snapshot is validated (`INV-P4`). That snapshot is written before any record is
 //! removed, to preserve producer and transaction state (`INV-P5`).

@@ -1,4 +1,4 @@
-//! Records by their time.
+//! Tests of offset lookups by timestamp.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ fn batch(attributes: i16, timestamps: (i64, i64), body: &[u8]) -> Batch {
     Batch::assemble(header, body)
 }
 
-/// A log with a batch each, and what keeps its io tasks.
+/// A partition that holds `batches`, and the runtime that collects its I/O tasks.
 async fn log(batches: &[Batch]) -> (Arc<Partition>, Arc<Kept>) {
     let (led, kept) = lead_keeping(Arc::new(MemoryStore::new())).await;
     for batch in batches {

@@ -40,7 +40,7 @@ fn judged(rules: RetentionRules, held: Held, pieces: &[Piece]) -> i64 {
     }
 }
 
-/// The same, as one would write it down: cut all segments, then go through them.
+/// Reference model: splits the whole log into segments, then deletes the expired ones.
 fn naive(rules: RetentionRules, held: Held, pieces: &[Piece]) -> i64 {
     let mut segments: Vec<Vec<Piece>> = Vec::new();
     for piece in pieces {
@@ -134,7 +134,7 @@ fn segments_end_with_their_time_too() {
     assert_eq!(judged(rules, held(&log, 12_002), &log), 40);
 }
 
-/// Parts of some pieces each. Before the first one there may be more, which is gone: so many bytes.
+/// Merges pieces into parts at random. Also returns the bytes added before the log start offset.
 fn parts(pieces: &[Piece], numbers: &mut Numbers) -> (Vec<Piece>, u64) {
     let mut parts: Vec<Piece> = Vec::new();
     for piece in pieces {
@@ -193,11 +193,11 @@ fn it_decides_as_the_naive_model_does() {
         went += i32::from(expected > 0);
     }
     assert!(went > 2000, "{went}");
-    // Mostly the parts tell that nothing goes.
+    // The fast path must detect most of the cases in which nothing expires.
     assert!(kept > stayed / 2, "{kept} of {stayed}");
 }
 
-/// Two records of long ago; of a transaction of producer `id`, or of nobody for -1.
+/// Two records with timestamp 0, in a transaction of producer `id` unless it is -1.
 fn batch(id: i64) -> Batch {
     let of_txn = id >= 0;
     let header = BatchHeader {
@@ -244,7 +244,7 @@ async fn a_partition_begins_later_and_never_behind_an_open_transaction() {
         ..rules
     };
     assert_eq!(partition.apply_retention(by_time, 5).await, Ok(None));
-    // Six records lie before the transaction.
+    // Six records precede the open transaction.
     assert_eq!(partition.apply_retention(by_time, 6).await, Ok(Some(6)));
     assert_eq!(partition.apply_retention(rules, i64::MAX).await, Ok(None));
     let visible = partition.visible();

@@ -9,9 +9,9 @@ use crate::handlers::error_code;
 use crate::partition::RetentionRules;
 
 const NOW: i64 = 1_700_000_000_000;
-/// What nobody unpacks.
+/// The gzip magic followed by garbage, for tests that never decompress.
 const GZIPPED: &[u8] = b"\x1f\x8bopaque";
-/// How the records of a codec begin; zstd's in two ways.
+/// The leading bytes of each codec. zstd has a regular and a skippable frame.
 const BEGINNINGS: [(i16, &[u8]); 5] = [
     (1, b"\x1f\x8b"),
     (2, b""),
@@ -73,7 +73,7 @@ fn check(bytes: &Bytes) -> Result<Valid, ValidateError> {
     check_with(&TopicRules::default(), bytes)
 }
 
-/// Kafka's code of what `check` says: 0 for accepted.
+/// The Kafka error code that `check` results in, or 0 if the batch is accepted.
 fn code(bytes: &Bytes) -> i16 {
     check(bytes).map_or_else(|error| error_code::validate(&error).code(), |_| 0)
 }
@@ -100,8 +100,8 @@ fn a_good_batch_is_kept_as_sent() {
     assert_eq!(valid.log_append_time, None);
 }
 
-/// The records table of Kafka's malformed input, where it gives a code of its own or where a
-/// fault of Kafka is answered better.
+/// Malformed input gets `CORRUPT_MESSAGE (2)` or `INVALID_RECORD (87)` as in Kafka, and also where
+/// Kafka does not reject it cleanly.
 #[test]
 fn malformed_records_have_kafkas_codes() {
     let good = sent(header(2), &keyed(2));
@@ -161,7 +161,7 @@ fn malformed_fields_have_kafkas_codes() {
             "codec {codec}"
         );
     }
-    // Kept as sent.
+    // Unknown attribute bits and the leader epoch are accepted.
     assert_eq!(code_of(|header| header.attributes = 0x7f_c0), 0);
     assert_eq!(code_of(|header| header.leader_epoch = 77), 0);
 }
@@ -247,7 +247,7 @@ fn size_is_checked_before_the_crc_and_after_the_base_offset() {
     moved.base_offset = 1;
     let error = check_with(&limited(1), &sent(moved, &keyed(2))).unwrap_err();
     assert_eq!(error_code::validate(&error).code(), 87);
-    // A fragment behind the batch does not count.
+    // Trailing bytes after the batch do not count toward its size.
     let longer = Bytes::from([&bytes[..], &[0; 11]].concat());
     assert!(check_with(&limited(len), &longer).is_ok());
 }
@@ -396,7 +396,7 @@ fn log_append_time_is_set_by_the_log() {
     let parsed = Batch::parse(valid.batch.bytes().clone()).unwrap();
     assert!(parsed.header().is_log_append_time());
     assert_eq!(parsed.header().max_timestamp, NOW);
-    // Timestamps of the producer are not judged.
+    // The producer's timestamps are not validated.
     let mut far = header(1);
     far.base_timestamp = NOW + 10_000_000;
     let far = sent(far, &record(0, 0, None));
@@ -408,7 +408,7 @@ fn log_append_time_is_set_by_the_log() {
 fn a_producer_cannot_claim_log_append_time() {
     let mut claims = header(3);
     claims.attributes = 0x08;
-    // On a topic with CreateTime: cleared, timestamps kept, CRC right.
+    // On a topic with CreateTime, the bit is cleared, timestamps are kept and the CRC is valid.
     let valid = check(&sent(claims, &keyed(3))).unwrap();
     let parsed = Batch::parse(valid.batch.bytes().clone()).unwrap();
     assert!(!parsed.header().is_log_append_time());
@@ -516,7 +516,7 @@ fn peek_finds_what_concerns_the_whole_request() {
     let mut bytes = good.to_vec();
     bytes[8..12].copy_from_slice(&13_i32.to_be_bytes());
     assert_eq!(peek(&bytes), Peek::Corrupt);
-    // Only the first batch is looked at.
+    // Only the first batch is inspected.
     let then_bad = [&good[..], &bytes].concat();
     assert_eq!(peek(&then_bad), Peek::Plain);
     let transactional = |producer_id, producer_epoch| {
@@ -548,8 +548,8 @@ fn a_fragment_is_cut_off_without_a_copy() {
 }
 
 proptest! {
-    /// Whatever is accepted is one batch that reads back: offsets 0 to n-1, the CRC right, the
-    /// largest timestamp true.
+    /// Any accepted input is one batch with offsets 0 to n-1, a valid CRC and the correct maximum
+    /// timestamp.
     #[test]
     fn what_is_accepted_reads_back(
         count in 1..6_i8, at: prop::sample::Index, byte: u8, seal: bool, compact: bool,

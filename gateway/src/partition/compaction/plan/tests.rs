@@ -1,7 +1,7 @@
 use super::*;
 use crate::partition::testing::Numbers;
 
-/// Ten offsets each, of so many bytes and of that time.
+/// Builds pieces of ten offsets each, from their sizes and timestamps.
 fn pieces(bytes_and_times: &[(u64, i64)]) -> Vec<Piece> {
     let numbered = (0..).zip(bytes_and_times);
     numbered
@@ -14,7 +14,7 @@ fn pieces(bytes_and_times: &[(u64, i64)]) -> Vec<Piece> {
         .collect()
 }
 
-/// Four pieces of 100 bytes, the last one in the file that is being written; all may go.
+/// A log of four cleanable pieces of 100 bytes. The last is in the active file.
 const LOOK: Look = Look {
     clean_upto: 0,
     settled: 30,
@@ -59,7 +59,7 @@ fn the_part_that_is_new_decides() {
         ..rules
     };
     assert_eq!(planned(never, LOOK), None);
-    // What is clean already, and what only the open file has, is not new.
+    // Neither the clean section nor the active file counts as dirty.
     assert_eq!(
         planned(
             eager,
@@ -122,7 +122,7 @@ fn old_records_do_not_wait() {
             ..CompactionRules::default()
         };
         assert_eq!(planned(rules, LOOK), expected, "{max_lag_ms}");
-        // Without closing the open file there is something to be done too.
+        // The pass is also due if the active file may not be sealed.
         let open = Look {
             may_seal: false,
             ..LOOK
@@ -131,7 +131,7 @@ fn old_records_do_not_wait() {
             planned(rules, open),
             expected.map(|(upto, _)| (upto, false))
         );
-        // But not if all of it is there.
+        // It is not due if all records are in that file.
         let open = Look { settled: 0, ..open };
         assert_eq!(planned(rules, open), None);
     }
@@ -192,7 +192,7 @@ fn parts_of_many_pieces_never_hide_that_it_is_time() {
         }
         let bytes = |pieces: &[Piece]| pieces.iter().map(|piece| piece.bytes).sum::<u64>();
         let is_due = planner.finish(bytes(&log[..clean])).is_some();
-        // Closed files hold several pieces each; in the one that is being written, each is known.
+        // Merge pieces of sealed files into parts. In the active file, each piece is its own part.
         let mut parts: Vec<Piece> = Vec::new();
         for (at, piece) in log.iter().enumerate() {
             match parts.last_mut() {

@@ -1,7 +1,7 @@
 use super::*;
 use crate::partition::compaction::samples::{Sample, in_txn, marker, plain, sample, shown, stored};
 
-/// The table's own: `a` is newest at 11, `b` at 20, `c` at 12.
+/// A filter whose newest offsets are 11 for key `a`, 20 for `b` and 12 for `c`.
 fn survivors() -> Survivors {
     let mut newest = NewestOffsets::default();
     for (key, offset) in [("a", 5), ("a", 11), ("c", 12), ("b", 20)] {
@@ -47,7 +47,7 @@ fn left(survivors: &Survivors, batch: &Bytes) -> String {
     }
 }
 
-/// The same batch of another producer.
+/// A non-transactional batch of an idempotent producer.
 fn of(base: i64, producer: i64, records: &str) -> Bytes {
     sample(Sample {
         base,
@@ -123,7 +123,7 @@ fn what_has_a_horizon_goes_when_it_is_passed() {
         survivors.now_ms = now_ms;
         assert_eq!(left(&survivors, &mixed), expected[0], "{now_ms}");
         assert_eq!(left(&survivors, &marker), expected[1], "{now_ms}");
-        // It waits for nothing but the producer.
+        // A producer's empty last batch has no horizon: it is kept until the producer expires.
         assert_eq!(left(&survivors, &empty), "whole");
     }
     assert_eq!(survivors.sift_behind_unsifted(&stored(&mixed)), Left::Whole);
@@ -132,7 +132,7 @@ fn what_has_a_horizon_goes_when_it_is_passed() {
     assert_eq!(left(&survivors, &mixed), "whole");
     survivors.producers.clear();
     assert_eq!(left(&survivors, &empty), "nothing");
-    // A marker that came to be needed again, as one of a new session.
+    // A marker that is needed again is kept even after its horizon.
     survivors.needless_markers.clear();
     assert_eq!(left(&survivors, &marker), "whole");
 }
@@ -141,7 +141,7 @@ fn what_has_a_horizon_goes_when_it_is_passed() {
 fn what_can_not_be_read_stays() {
     let survivors = survivors();
     let mut packed = plain(5, "a=1").to_vec();
-    // zstd, says the header; they are not.
+    // The header claims zstd, but the records are not compressed.
     packed[22] = 4;
     let header = BatchHeader::read(&packed).unwrap();
     let packed = store_adapter::batch::Batch::assemble(header, &packed[61..]);
