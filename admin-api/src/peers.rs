@@ -1,5 +1,5 @@
 //! Queries between the admin APIs of a cluster's brokers. Each broker responds for what it owns,
-//! and the one that the client asked merges the parts.
+//! and the broker that received the client's request merges the parts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::{App, Problem};
 
 /// How long a read waits for another broker before it continues without that broker's part.
 const READ_PATIENCE: Duration = Duration::from_secs(3);
-/// The same for a request that the client needs the other broker's response to.
+/// The timeout of a forwarded request or a pass, which needs the other broker's response.
 const ACTION_PATIENCE: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Serialize, Deserialize)]

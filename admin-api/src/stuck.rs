@@ -30,7 +30,7 @@ pub(crate) struct Search {
     pub(crate) transactional_id: Option<String>,
     pub(crate) topic: Option<String>,
     pub(crate) partition: Option<i32>,
-    /// If the search names a place, the producers that have staged an offset for it.
+    /// If the search names a topic or partition, the producers that have staged an offset for it.
     pub(crate) stagers: Option<BTreeSet<i64>>,
 }
 

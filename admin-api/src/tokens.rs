@@ -1,4 +1,4 @@
-//! The tokens that are valid now, and the log of attempts with other ones.
+//! The currently valid tokens, and the rate-limited log of attempts with invalid ones.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ const LOG_WINDOW_MS: i64 = 10_000;
 /// Log lines in one window.
 const LOG_LINES: u64 = 20;
 
-/// Which kind of token was shown.
+/// The kind of token that a caller presented.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
     Admin,

@@ -36,13 +36,13 @@ pub(super) fn age_bar(age_ms: i64, timeout_ms: i32) -> Markup {
 
 fn stable_share(start: i64, stable: i64, end: i64) -> f64 {
     match (stable > start, end > stable) {
-        // A part that is not empty stays visible.
+        // Keep a non-empty part wide enough to see.
         (true, true) => share(stable - start, end - start).clamp(2.0, 98.0),
         (is_readable, _) => f64::from(u8::from(is_readable)) * 100.0,
     }
 }
 
-/// The label of the last stable offset, under its place in a [`strip`].
+/// The label of the last stable offset, drawn below its position in a [`strip`].
 pub(super) fn pointer(start: i64, stable: i64, end: i64) -> Markup {
     let at = stable_share(start, stable, end);
     let (x, (anchor, gap)) = (
@@ -73,7 +73,7 @@ pub(super) fn strip(start: i64, stable: i64, end: i64) -> Markup {
     }
 }
 
-/// A bar for each interval, under the rate of the last full one.
+/// A bar chart with one bar per interval, headed by the rate of the last complete interval.
 pub(super) fn rate_chart(
     (name, tone): (&str, &str),
     outcomes: &[Outcomes],
@@ -103,7 +103,7 @@ pub(super) fn rate_chart(
     }
 }
 
-/// Places the times of one transaction.
+/// Maps the times of one transaction to horizontal positions.
 struct Scale<'a> {
     timeline: &'a Timeline,
     end_ms: i64,

@@ -1,4 +1,4 @@
-//! What surrounds every page: the document, its headers, the navigation and the banners.
+//! The page layout: the HTML document, its response headers, the navigation and the banners.
 
 use std::fmt::Write as _;
 
@@ -44,7 +44,7 @@ const SECTIONS: [Section; 8] = [
 pub(super) struct Page {
     title: String,
     body: Markup,
-    /// Whether the script keeps it up to date.
+    /// Whether the console's script refreshes the page periodically.
     is_live: bool,
 }
 
@@ -65,7 +65,7 @@ impl Page {
     }
 }
 
-/// Shows characters by their numbers if they are invisible or reorder the text around them. The
+/// Escapes characters that are invisible or reorder the surrounding text, as `\u{...}`. The
 /// templates contain none, so this is applied to the whole document and misses no field.
 fn visible(html: &str) -> String {
     let mut shown = String::with_capacity(html.len());

@@ -1,5 +1,5 @@
-//! The console: HTML pages for people. Each page is rendered from responses of the JSON API, which
-//! it calls in process, so the two cannot disagree and both respond for the whole cluster.
+//! The web console. Each page is rendered from responses of the JSON API, which it calls in
+//! process, so the two cannot disagree and both cover the whole cluster.
 
 mod drawings;
 mod frame;
@@ -84,7 +84,7 @@ pub(crate) fn is_public(path: &str) -> bool {
     path == sign_in::PATH || ASSETS.iter().any(|asset| asset.0 == path)
 }
 
-/// Whether a browser asks for something to display.
+/// Whether the request accepts HTML, as a browser's page load does.
 pub(crate) fn is_navigation(request: &Request) -> bool {
     let accept = request.headers().get(ACCEPT);
     accept.is_some_and(|it| it.to_str().is_ok_and(|it| it.contains("text/html")))

@@ -109,7 +109,7 @@ pub(super) fn heading(title: &str, lead: &str) -> Markup {
     html! { header.heading { h1 { (title) } p.muted { (lead) } } }
 }
 
-/// The heading of a page about one thing.
+/// The heading of a detail page, with a breadcrumb.
 pub(super) fn subject(parent: &Markup, name: &str, beside: &Markup) -> Markup {
     html! {
         header.heading {
@@ -211,7 +211,7 @@ pub(super) fn field(visit: &Visit, label: &str, name: &str) -> Markup {
     html! { label { (label) input name=(name) value=[visit.param(name)] autocomplete="off"; } }
 }
 
-/// The same with fixed choices, each a value and its label.
+/// Like [`field`], but a drop-down. Each choice is a value and its label.
 pub(super) fn choice(visit: &Visit, label: &str, name: &str, choices: &[(&str, &str)]) -> Markup {
     let chosen = visit.param(name).unwrap_or_default();
     let is_listed = choices.iter().any(|it| it.0 == chosen);

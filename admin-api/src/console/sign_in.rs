@@ -58,7 +58,8 @@ pub(crate) fn required(request: &Request) -> Response {
     form(wanted.map_or("/", |it| it.as_str()), false)
 }
 
-/// A path of this site. Browsers read `//host` and `/\host` as another one.
+/// Returns `next` if it is a path on this site, or else `/`. Browsers read `//host` and `/\host` as
+/// another site.
 fn local(next: &str) -> &str {
     let is_plain = next.bytes().all(|it| it.is_ascii_graphic() && it != b'\\');
     let is_local = is_plain && next.starts_with('/') && !next.starts_with("//");

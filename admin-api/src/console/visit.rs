@@ -36,7 +36,7 @@ impl Failed {
     }
 }
 
-/// `None` for what does not exist.
+/// Converts a 404 response to `None`.
 pub(super) fn optional<T>(response: Result<T, Failed>) -> Result<Option<T>, Failed> {
     match response {
         Err(failed) if failed.status == 404 => Ok(None),
@@ -101,24 +101,24 @@ impl Visit {
         self.query().find(|it| it.0 == name).map(|it| it.1)
     }
 
-    /// A name in the path. A parameter takes precedence, because browsers remove the segments `.`
-    /// and `..` even if they are percent-encoded.
+    /// A path parameter. A query parameter of the same name takes precedence, because browsers
+    /// remove the segments `.` and `..` even if they are percent-encoded.
     pub(super) fn name(&self, name: &str) -> &str {
         let segment = self.segments.get(name).map(String::as_str);
         self.param(name).or(segment).unwrap_or_default()
     }
 
-    /// An API path with those of this page's parameters that are named.
+    /// Appends this page's query parameters in `names` to an API path.
     pub(super) fn passing(&self, path: &str, names: &[&str]) -> String {
         url(path, self.query().filter(|it| names.contains(&it.0)))
     }
 
-    /// This page with one parameter set or, if `value` is empty, removed. Paging starts over.
+    /// This page's URL with one parameter set or, if `value` is empty, removed. Resets pagination.
     pub(super) fn with(&self, name: &str, value: &str) -> String {
         self.instead_of("page_token", name, value)
     }
 
-    /// The same, with `other` removed too.
+    /// Like [`Self::with`], but also removes the parameter `other`.
     pub(super) fn instead_of(&self, other: &str, name: &str, value: &str) -> String {
         let others = self
             .query()

@@ -1,4 +1,4 @@
-//! Numbers and times as people read them.
+//! Human-readable formatting of numbers, durations and text.
 
 use std::fmt::Display;
 
@@ -21,7 +21,7 @@ pub(super) fn or_dash(value: Option<impl Display>) -> String {
     value.map_or_else(|| "–".to_owned(), number)
 }
 
-/// A number of things whose plural ends in "s".
+/// A count and a noun, which takes an "s" in the plural.
 pub(super) fn counted(count: impl Display, thing: &str) -> String {
     let count = number(count);
     format!("{count} {thing}{}", if count == "1" { "" } else { "s" })
@@ -44,7 +44,7 @@ pub(super) fn duration(ms: i64) -> String {
     }
 }
 
-/// The start of a text that may be too long for a page.
+/// Truncates `text` to `max` characters and an ellipsis.
 pub(super) fn shortened(text: &str, max: usize) -> String {
     match text.char_indices().nth(max) {
         Some((end, _)) => format!("{}…", &text[..end]),
@@ -52,7 +52,7 @@ pub(super) fn shortened(text: &str, max: usize) -> String {
     }
 }
 
-/// An error message as the start of a sentence. A name such as `page_size:` keeps its case.
+/// Capitalizes an error message. A leading name such as `page_size:` keeps its case.
 pub(super) fn capital(text: &str) -> String {
     let mut text = text.to_owned();
     let is_word = (text.split(' ').next()).is_some_and(|it| it.chars().all(char::is_alphabetic));

@@ -1,4 +1,4 @@
-//! What was done, and what would be.
+//! The results of admin actions and dry runs, and the audit log.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;

@@ -1,4 +1,4 @@
-//! The past of a transactional id: its transitions, and the timeline of one transaction.
+//! The history of a transactional id: its transitions, and the timeline of one transaction.
 
 use coordinator::machine::txn::TxnState;
 use coordinator::volume::format::{HistoryLine, rfc3339};
@@ -41,7 +41,7 @@ pub(crate) struct HistoryEntry {
 }
 
 impl HistoryEntry {
-    /// A line behind another one of the same id.
+    /// Converts a history line. `before` is the previous line of the same id, to detect a gap.
     pub(crate) fn of(line: &HistoryLine, before: Option<&HistoryLine>) -> Self {
         let partitions = line.partitions.iter().map(|topic| TopicPartitions {
             topic: topic.topic.clone(),
@@ -94,7 +94,7 @@ pub(crate) fn once(lines: &mut Vec<HistoryLine>) {
     lines.dedup_by(|line, before| line.from.prepared().is_some() && step(line) == step(before));
 }
 
-/// Whether a line can't follow another one. A new life of an id that had expired is no gap.
+/// Whether transitions are missing before `line`. Recreating an expired id is not a gap.
 fn is_gap(line: &HistoryLine, before: Option<&HistoryLine>) -> bool {
     let Some(before) = before else {
         return line.from != TxnState::Empty;

@@ -1,4 +1,4 @@
-//! What is answered, as JSON. Names and meanings of fields are stable.
+//! The JSON response bodies. The names and meanings of their fields are stable.
 
 #![allow(
     clippy::struct_field_names,
@@ -59,18 +59,18 @@ impl Source {
         }
     }
 
-    /// What the owner knows.
+    /// For data read from the owning broker's memory.
     pub(crate) fn owner(views: &dyn TxnViews) -> Self {
         Self::new(views, "owner")
     }
 
-    /// What files say.
+    /// For data read from files on the volume.
     pub(crate) fn file(views: &dyn TxnViews) -> Self {
         Self::new(views, "file")
     }
 }
 
-/// How long ago something was, ms; nothing, where the clock has stepped back since.
+/// The time since `at_ms`, in ms; 0 if the clock has stepped back past it.
 pub(crate) fn age(at_ms: i64, now_ms: i64) -> i64 {
     now_ms.saturating_sub(at_ms).max(0)
 }

@@ -1,4 +1,4 @@
-//! A partition: who holds its last stable offset, and its producers.
+//! A partition's producers, and the transactions that hold back its last stable offset.
 
 use coordinator::machine::producer::{BatchMetadata, ProducerEntry};
 use serde::{Deserialize, Serialize};
@@ -155,7 +155,7 @@ pub(crate) struct Producer {
 }
 
 impl Producer {
-    /// An entry for people; `expiration_ms` is `producer.id.expiration.ms`.
+    /// Converts a producer's state. `expiration_ms` is `producer.id.expiration.ms`.
     pub(crate) fn of(producer_id: i64, entry: &ProducerEntry, expiration_ms: i64) -> Self {
         let open = entry.current_txn_first_offset;
         let expires_ms = entry.last_append_ms.saturating_add(expiration_ms);

@@ -1,4 +1,4 @@
-//! Records, cut to a size that is safe to show.
+//! Records, truncated to a size that is safe to show.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -108,7 +108,7 @@ impl Payload {
     fn of(bytes: &[u8], max: usize) -> Self {
         let (start, truncated) = (&bytes[..bytes.len().min(max)], bytes.len() > max);
         let text = match std::str::from_utf8(start) {
-            // The cut may split a character.
+            // Truncation may split a character.
             Err(error) if truncated && error.error_len().is_none() => {
                 std::str::from_utf8(&start[..error.valid_up_to()]).ok()
             }

@@ -49,7 +49,7 @@ pub(crate) struct Fences {
 }
 
 impl FenceFile {
-    /// A file for people, with the fences of the producers `shown`.
+    /// Converts a fence file, listing only the fences of the producer ids in `shown`.
     pub(crate) fn of(found: &Found<FencesFile>, shown: impl Iterator<Item = i64>) -> Self {
         let broker = found.broker.0;
         let file = match &found.content {
@@ -116,7 +116,7 @@ pub(crate) struct MarkerEntry {
 }
 
 impl MarkerEntry {
-    /// An entry for people.
+    /// Converts a marker queue entry.
     pub(crate) fn of(entry: QueuedMarkers, now_ms: i64) -> Self {
         let mut shown = Self {
             to: entry.to.0,

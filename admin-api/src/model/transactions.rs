@@ -1,4 +1,4 @@
-//! Transactional ids and their past.
+//! Transactional ids and the state of their transactions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,7 +37,7 @@ pub(crate) struct Next {
 }
 
 impl Next {
-    /// Nothing does.
+    /// No step is pending; `text` explains why.
     pub(crate) fn nothing(text: &str) -> Self {
         Self {
             action: "nothing".into(),
@@ -120,10 +120,10 @@ pub(crate) struct Transaction {
     pub(crate) etag: String,
 }
 
-/// The state that people are shown: a decision that other brokers have not carried out is not
-/// complete, whatever the slot says.
+/// The state that the API reports. A transaction whose markers are pending on other brokers is
+/// still `PrepareCommit` or `PrepareAbort`, whatever state its slot records.
 pub(crate) fn shown_state(entry: &TxnEntry) -> TxnState {
-    // As `shown` has it, without its copies.
+    // Equals the state that `shown` returns, but avoids its clones.
     match entry.owed.first() {
         Some(owed) if owed.commit => TxnState::PrepareCommit,
         Some(_) => TxnState::PrepareAbort,
@@ -145,7 +145,6 @@ pub(crate) fn partitions_of(partitions: &Partitions) -> Vec<TopicPartitions> {
     one.collect()
 }
 
-/// A client for people.
 pub(crate) fn client_of(client: &Client) -> ClientView {
     ClientView {
         id: client.id.to_string(),
@@ -155,7 +154,7 @@ pub(crate) fn client_of(client: &Client) -> ClientView {
 }
 
 impl Transaction {
-    /// What an entry says, as `source` is of.
+    /// Converts a coordinator entry. Ages are relative to the time of `source`.
     pub(crate) fn of(views: &dyn TxnViews, source: &Source, id: &str, entry: &TxnEntry) -> Self {
         let now_ms = source.as_of_ms;
         let shown = shown(entry);
@@ -206,7 +205,7 @@ fn deadline_ms(entry: &TxnEntry) -> Option<i64> {
     Some(start.saturating_add(entry.timeout_ms.into()))
 }
 
-/// What happens next by itself to an id.
+/// What happens next to a transactional id if no one intervenes.
 pub(crate) fn next(views: &dyn TxnViews, id: &str, entry: &TxnEntry, now_ms: i64) -> Next {
     let (action, at_ms, text) = if entry.state.prepared().is_some() {
         let again = "Every reconcile pass retries failed writes.";
@@ -251,7 +250,8 @@ pub(crate) fn next(views: &dyn TxnViews, id: &str, entry: &TxnEntry, now_ms: i64
 }
 
 fn etag(entry: &TxnEntry) -> String {
-    // Partitions and groups are added within a millisecond, too.
+    // Include the counts, because adding a partition or group can leave `last_update_ms` unchanged
+    // within one millisecond.
     let partitions: usize = entry.partitions.values().map(BTreeSet::len).sum();
     format!(
         "\"{}-{}-{}-{}-{}-{}-{}-{}\"",
@@ -290,7 +290,8 @@ impl From<SlotGap> for SlotGapView {
 }
 
 impl SlotGapView {
-    /// Keeps the gaps that another broker has too. A slot's owner knows best why it is missing.
+    /// Keeps only the slots that another broker cannot read either, preferring the reason that the
+    /// slot's owner reports.
     pub(crate) fn merge(gaps: &mut Vec<Self>, theirs: &[Self]) {
         gaps.retain_mut(|gap| {
             let same = theirs.iter().find(|other| other.slot == gap.slot);

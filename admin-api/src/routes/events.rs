@@ -79,7 +79,7 @@ struct Stream {
     start: Option<String>,
     is_over: bool,
     line: Option<Arc<Line>>,
-    /// Keeps the connection from being closed to make room for another.
+    /// Protects the connection from eviction.
     answering: Option<Answering>,
     _place: OwnedSemaphorePermit,
 }

@@ -15,7 +15,7 @@ use crate::peers::Query;
 use crate::query::{Params, Segments};
 use crate::{App, Problem};
 
-/// Partitions that get a lane, and groups.
+/// Maximum lanes for partitions, and separately for groups.
 const LANES_MAX: usize = 100;
 
 /// The lanes of a transaction whose times are wanted.
@@ -39,7 +39,7 @@ impl Wanted {
     }
 }
 
-/// The first lanes, and the number of all.
+/// The lanes up to the limit, and the total number of partitions and groups.
 fn lanes<'a>(
     partitions: impl Iterator<Item = (&'a str, i32)>,
     groups: impl Iterator<Item = &'a str>,

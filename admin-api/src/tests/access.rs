@@ -81,7 +81,7 @@ async fn with_a_token_everything_but_health_needs_it() {
     }
     assert_eq!(site.get("/livez").await.status, 200);
     assert_eq!(site.get("/readyz").await.status, 200);
-    // The token does not show.
+    // Debug output must not reveal the token.
     let shown = format!("{:?}", Token::new(TOKEN).unwrap());
     assert!(!shown.contains("secret"));
     for bad in ["", "short", "with a space in it", &"x".repeat(2000)] {
@@ -203,7 +203,7 @@ async fn so_many_requests_are_answered_at_a_time_and_probes_besides() {
     assert_eq!(site.get("/livez").await.status, 200);
     for caller in callers {
         while !caller.is_finished() {
-            // Some may not have come so far yet.
+            // Some requests may not be waiting yet, so notify repeatedly.
             held.go_on.notify_waiters();
             tokio::task::yield_now().await;
         }
@@ -228,7 +228,7 @@ async fn a_request_that_takes_too_long_is_answered() {
         stuck: true,
         ..Double::new()
     });
-    // The answer is there at once here, which wins; a listing of files is not.
+    // A response that is ready immediately wins over the timeout; an endless body does not.
     assert_eq!(site.get("/api/v1/audit").await.status, 200);
     let body = Body::from_stream(Never);
     let request = Request::post("/api/v1/reaper/run").header("content-type", "application/json");

@@ -155,7 +155,7 @@ async fn faults_are_added_and_released_where_they_are_enabled() {
         .await;
     assert_eq!(added.status, 201);
     assert_eq!(added.json()["id"], 1);
-    // Whoever asks why hears of it.
+    // The remedy for the blocked partition names the fault.
     let lso = site
         .get("/api/v1/topics/orders/partitions/1/lso")
         .await
@@ -198,7 +198,7 @@ async fn an_abort_never_hits_the_next_transaction() {
     assert_eq!(entry["status"], 412);
 }
 
-/// Sends a request, and goes away when what it asks for has begun.
+/// Sends a request and cancels it once its action has begun. Returns the audit log.
 #[allow(clippy::disallowed_methods, reason = "a caller")]
 async fn give_up(path: &'static str) -> Vec<Value> {
     let held = Arc::new(Held::default());

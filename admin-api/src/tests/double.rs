@@ -1,4 +1,4 @@
-//! A process with a few transactions, and a way to ask it.
+//! A fake broker with a few transactions, and an in-process HTTP client for its admin API.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ use crate::*;
 
 /// The time in these tests.
 pub(super) const NOW: i64 = 1_790_000_060_000;
-/// An id that is hostile to paths, logs and pages.
+/// An id with characters that need escaping in paths, logs and HTML.
 pub(super) const HOSTILE: &str = "a/b%2F..?#&\"<script>'\u{202e}\u{1f980} abort\n";
 
 #[derive(Debug, Default)]
@@ -42,40 +42,40 @@ pub(super) struct Double {
     pub(super) partitions: Mutex<BTreeMap<(String, i32), Led>>,
     pub(super) lines: Vec<HistoryLine>,
     pub(super) holds: Mutex<Vec<HoldView>>,
-    /// Why nothing that is decided is carried out.
+    /// The reason why decided transactions fail to complete.
     pub(super) why_stuck: Option<Arc<str>>,
-    /// What an abort answers.
+    /// The error that an abort returns.
     pub(super) refuses: Option<TxnError>,
-    /// Requests never end.
+    /// Every sleep completes immediately, so every timeout fires.
     pub(super) stuck: bool,
-    /// Sleeps of so long are over at once.
+    /// Sleeps of this duration complete immediately.
     pub(super) late: Option<Duration>,
-    /// How often all ids were looked at.
+    /// The number of scans over all ids.
     pub(super) visits: AtomicUsize,
-    /// Ends by itself while coordinators are asked.
+    /// The id whose transaction commits while the coordinator's ids are scanned.
     pub(super) ends: Option<Arc<str>>,
-    /// Closed by who wants that looking at ids takes long.
+    /// A test closes this to block scans over the ids.
     pub(super) gate: Arc<Gate>,
-    /// Holds what is carried out.
+    /// Pauses aborts and reaper passes.
     pub(super) held: Option<Arc<Held>>,
-    /// The next transaction begins before an abort comes.
+    /// The producer begins its next transaction just before an abort arrives.
     pub(super) moves_on: bool,
     pub(super) groups: BTreeMap<String, Arc<OffsetTable>>,
 }
 
-/// Something that is being carried out.
+/// Signals that an action has begun, and suspends it until the test resumes it.
 #[derive(Debug, Default)]
 pub(super) struct Held {
     pub(super) begun: Notify,
     pub(super) go_on: Notify,
 }
 
-/// Lets nobody pass until it is opened, if it was closed.
+/// Blocks threads while it is closed.
 #[derive(Debug, Default)]
 pub(super) struct Gate {
     closed: Mutex<bool>,
     opened: Condvar,
-    /// Somebody waits, or gave up.
+    /// Notified when a thread starts to wait, and when it times out.
     pub(super) waits: Notify,
     pub(super) gave_up: AtomicBool,
 }
@@ -90,7 +90,7 @@ impl Gate {
         self.opened.notify_all();
     }
 
-    /// Blocks the thread; not for ever, so that a test that hangs ends.
+    /// Blocks while the gate is closed. Times out, so that a failing test does not hang.
     fn pass(&self) {
         let mut closed = self.closed.lock();
         if !*closed {
@@ -107,7 +107,7 @@ impl Gate {
     }
 }
 
-/// A partition of the process.
+/// A partition that the fake broker leads.
 #[derive(Debug)]
 pub(super) struct Led {
     producers: ProducerStates,
@@ -131,7 +131,7 @@ impl Led {
         producer.is_some_and(|one| one.current_txn_first_offset.is_some())
     }
 
-    /// Ends what a producer has open.
+    /// Commits the open transaction of producer `n`.
     fn end(&mut self, n: i64) {
         let mut marker = batch(n, self.end, 0);
         marker.is_control = true;
@@ -145,13 +145,13 @@ impl Led {
     }
 }
 
-/// A pid of broker 0.
+/// The `n`th producer id of broker 0.
 pub(super) fn pid(n: i64) -> i64 {
     (1 << 40) + n
 }
 
 pub(super) fn entry(n: i64, state: TxnState) -> TxnEntry {
-    // The types of ids are not this crate's: the numbers come out of a block.
+    // Allocate the producer id from a block, as the coordinator does.
     let mut block = IdBlock::reserve(decode_broker(), n / BLOCK_LEN * BLOCK_LEN)
         .unwrap()
         .0;
@@ -211,7 +211,8 @@ pub(super) fn partition(open: &[i64]) -> Led {
 }
 
 impl Double {
-    /// Ids: `open` holds partition orders/0, `done` is complete, and a hostile one is open too.
+    /// Four ids: `open` holds back orders-0, `done` is complete, `prepared` is in `PrepareCommit`,
+    /// and `HOSTILE` is open. Producer 9 has no id, so its transactions hang.
     pub(super) fn new() -> Self {
         let mut prepared = ongoing(3, "orders", 1, 5_000);
         prepared.state = TxnState::PrepareCommit;
@@ -247,7 +248,7 @@ impl Double {
             return Err(TxnError::InvalidProducerIdMapping);
         };
         if self.moves_on {
-            // Its client has ended it and begun the next one.
+            // The producer has ended the transaction and begun the next one.
             entry.txn_seq += 1;
         }
         if (entry.pid.0, entry.epoch.0) != (pid, epoch) {
@@ -573,7 +574,7 @@ impl Views for Well {
     }
 }
 
-/// A surface with that health.
+/// Server dependencies with the given health views and the default fake broker.
 pub(super) fn parts(views: Arc<dyn Views>) -> Parts {
     Parts {
         views,
@@ -583,11 +584,10 @@ pub(super) fn parts(views: Arc<dyn Views>) -> Parts {
     }
 }
 
-/// A surface that can be asked many times.
+/// Sends requests to the admin router in process.
 #[derive(Clone)]
 pub(super) struct Site(Router);
 
-/// An answer.
 #[derive(Debug)]
 pub(super) struct Answer {
     pub(super) status: u16,
@@ -603,7 +603,7 @@ impl Answer {
         Some(link.strip_suffix(">; rel=\"next\"").unwrap().to_owned())
     }
 
-    /// The body as JSON, of the type that goes with the status.
+    /// Parses the body as JSON, and checks that the content type matches the status.
     pub(super) fn json(&self) -> Value {
         let expected = if self.status < 300 {
             "application/json"
@@ -624,7 +624,7 @@ impl Site {
         Self::shared(&Arc::new(double))
     }
 
-    /// Over a process that is looked at from outside too.
+    /// A client for a fake broker that the test also inspects.
     pub(super) fn shared(double: &Arc<Double>) -> Self {
         Self::of(Parts {
             txns: Arc::<Double>::clone(double),

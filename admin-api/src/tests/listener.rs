@@ -1,4 +1,4 @@
-//! Connections that are held open, against the port as it is served.
+//! Connection limits and timeouts, tested over real sockets.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use super::double::{Double, Held, Well, parts};
 use crate::listener::{ARRIVAL_MAX, CONNECTIONS_MAX};
 use crate::*;
 
-/// How long a test waits for what should come at once.
+/// The timeout for a response that should arrive immediately.
 const PATIENCE: Duration = Duration::from_mins(2);
 
 #[allow(clippy::disallowed_methods, reason = "ends with the test")]
@@ -33,11 +33,10 @@ async fn sending(address: SocketAddr, text: &str) -> TcpStream {
     stream
 }
 
-/// All that comes until the connection is closed.
 async fn rest(mut stream: TcpStream) -> String {
     let mut answer = Vec::new();
     let read = timeout(PATIENCE, stream.read_to_end(&mut answer)).await;
-    // A reset is an end, too.
+    // A connection reset also counts as a close.
     read.unwrap().ok();
     String::from_utf8(answer).unwrap()
 }

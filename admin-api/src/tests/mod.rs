@@ -1,4 +1,4 @@
-//! Through HTTP, over a process that is not there.
+//! Tests of the admin API through HTTP, against a fake broker.
 
 mod access;
 mod actions;

@@ -1,4 +1,4 @@
-//! The console over a process that shows only transactions. `tests/blackbox` has the rest.
+//! The console, against a fake broker with only transactions. `tests/blackbox` covers the rest.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

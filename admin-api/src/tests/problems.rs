@@ -1,4 +1,4 @@
-//! Bad input, as a table.
+//! Table-driven tests of error responses to bad input.
 
 use axum::body::Body;
 use axum::http::Request;
@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::double::{Double, Site};
 
-/// Bad input of every resource: method, path, body, status, and what is named.
+/// Bad requests for every route: method, path, body, expected status and rejected parameter.
 const BAD: &[(&str, &str, &str, u16, &str)] = &[
     (
         "GET",
@@ -326,7 +326,7 @@ async fn bad_input_is_a_problem_that_names_it() {
         let problem = answer.json();
         let detail = problem["detail"].as_str().unwrap();
         assert!(!detail.is_empty(), "{case}");
-        // Its kind is explained.
+        // The problem's type is a path that explains it.
         let kind = site.get(problem["type"].as_str().unwrap()).await;
         assert_eq!(kind.status, 200, "{case}");
         let title = problem["title"].as_str().unwrap();
@@ -341,11 +341,11 @@ async fn bad_input_is_a_problem_that_names_it() {
             "{case}"
         );
     }
-    // Nothing of it changed anything.
+    // No rejected request changed any state.
     let list = site.get("/api/v1/transactions").await.json();
     let states = json!({"CompleteCommit": 1, "Ongoing": 2, "PrepareCommit": 1});
     assert_eq!(list["byState"], states);
-    // Every resource is in the table.
+    // The table covers every route.
     let document = site.get("/openapi.json").await.json();
     for path in document["paths"].as_object().unwrap().keys() {
         let like = |asked: &str| {

@@ -42,7 +42,7 @@ async fn filters_are_combined_and_wrong_ones_are_refused() {
         ("id_pattern=", &everything),
         ("coordinator=0&state=Empty", &[]),
         ("coordinator=1", &[]),
-        // Strictly older; what never began passes; negative is off.
+        // The bound is exclusive, ids without a start time match, and a negative value disables it.
         ("min_age_ms=50000", &[HOSTILE, "done"]),
         ("min_age_ms=49999", &[HOSTILE, "done", "open"]),
         ("min_age_ms=-1", &everything),
@@ -77,7 +77,7 @@ async fn filters_are_combined_and_wrong_ones_are_refused() {
     }
 }
 
-/// Ids of 10,000 transactions, of which every second is open.
+/// A broker with 10,000 transactional ids, half of which have an open transaction.
 fn many() -> Double {
     let double = Double::default();
     for n in 0..10_000 {
@@ -116,7 +116,7 @@ async fn pages_have_every_id_once_and_links_lead_on() {
         }
         let (first, last) = (seen[0].clone(), seen[count - 1].clone());
         if query.contains("sort=-age") {
-            // The longest open of the smallest name.
+            // The oldest transaction comes first, and ties are ordered by id.
             assert_eq!(first, "tx 1098/\u{1f980}");
         } else {
             assert!(seen.is_sorted(), "{first} {last}");
@@ -127,7 +127,7 @@ async fn pages_have_every_id_once_and_links_lead_on() {
     }
     let list = site.get("/api/v1/transactions?page_size=1").await.json();
     assert_eq!(list["byState"], json!({"Empty": 5_000, "Ongoing": 5_000}));
-    // A token of another order is not taken for one of this.
+    // A page token from another sort order is rejected.
     let token = list["nextPageToken"].as_str().unwrap();
     let other = format!("/api/v1/transactions?sort=-age&page_token={token}");
     assert_eq!(site.get(&other).await.status, 400);
@@ -154,7 +154,7 @@ async fn one_id_says_what_it_does_and_what_comes_next() {
     );
     let prepared = site.get("/api/v1/transactions/prepared").await.json();
     assert_eq!(prepared["next"]["action"], "write-markers");
-    // Hostile names come back as they are.
+    // An id with special characters is returned unchanged.
     let hostile = site.get(&path_of(HOSTILE)).await.json();
     assert_eq!(hostile["transactionalId"], HOSTILE);
     for unknown in [path_of("nobody"), path_of("open/abort"), path_of("..%2f")] {
@@ -192,7 +192,7 @@ async fn what_a_damaged_slot_has_is_said_to_be_missing() {
     assert_eq!(problem["kafkaErrorCode"], 15);
     assert_eq!(problem["kafkaErrorName"], "COORDINATOR_NOT_AVAILABLE");
     assert!(problem["detail"].as_str().unwrap().contains("slot 7"));
-    // An open transaction that no coordinator owns up to may be of that slot.
+    // An open transaction that no coordinator knows may belong to the corrupt slot.
     let lso = site
         .get("/api/v1/topics/orders/partitions/3/lso")
         .await
@@ -279,7 +279,7 @@ async fn why_a_decision_is_not_carried_out_is_told_wherever_it_is_shown() {
         assert_eq!(shown["next"]["action"], "write-markers", "{shown}");
         assert_eq!(shown["next"]["text"], text);
     }
-    // What is open is not stuck.
+    // The failure is not reported for an ongoing transaction.
     let open = site.get("/api/v1/transactions/open").await.json();
     assert_eq!(open["next"]["action"], "abort-by-timeout");
 }
@@ -300,7 +300,7 @@ async fn no_age_is_negative_where_the_clock_has_stepped_back() {
     assert_eq!(lso["holder"]["ageMs"], 0);
 }
 
-/// What stays as it is where as little as may be is escaped.
+/// The characters that the API percent-encodes: all but the unreserved ones.
 const PLAIN: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
@@ -401,11 +401,11 @@ async fn history_shows_its_gaps() {
         line(2, 1, "Empty", "Ongoing", "client"),
         line(3, 1, "Ongoing", "PrepareAbort", "reaper"),
         line(4, 1, "PrepareAbort", "CompleteAbort", "finished"),
-        // A restart did it again.
+        // A restart repeated the transition, so this line is dropped.
         line(5, 1, "PrepareAbort", "CompleteAbort", "finished"),
         line(6, 3, "Ongoing", "PrepareCommit", "client"),
         line(7, 3, "PrepareCommit", "CompleteCommit", "finished"),
-        // Another session each: that happened twice.
+        // Each line is a separate producer session, so the identical ones are kept.
         line(8, 3, "CompleteCommit", "Empty", "client"),
         line(9, 3, "Empty", "Empty", "client"),
         line(10, 3, "Empty", "Empty", "client"),
@@ -426,7 +426,7 @@ async fn history_shows_its_gaps() {
         (&history["unreadable"], &history["lost"]),
         (&json!(1), &json!(2))
     );
-    // Backwards, page by page, as far as is asked for.
+    // Page backwards until `since`.
     let mut next = Some(format!("{path}?since=2&limit=2"));
     let mut pages: Vec<Vec<i64>> = Vec::new();
     while let Some(path) = next {
@@ -438,7 +438,7 @@ async fn history_shows_its_gaps() {
         assert_eq!(page["truncated"], next.is_some());
     }
     assert_eq!(pages, [vec![9, 10], vec![7, 8], vec![4, 6], vec![2, 3]]);
-    // Nothing is kept of an id that exists; the other does not.
+    // An existing id without history has an empty list; an unknown id gets 404.
     let open = site.get("/api/v1/transactions/open/history").await.json();
     assert_eq!(open["transitions"], json!([]));
     let none = site.get("/api/v1/transactions/none/history").await;
@@ -455,7 +455,7 @@ async fn what_ends_between_two_looks_does_not_hang() {
         .get("/api/v1/topics/orders/partitions/0/lso")
         .await
         .json();
-    // Producer 9 really hangs there, behind it.
+    // Only producer 9, whose records follow the committed transaction, is hanging.
     let open = lso["openTransactions"].as_array().unwrap();
     let standing = open
         .iter()
@@ -488,7 +488,7 @@ async fn what_is_still_owed_is_shown_with_its_partitions_and_groups() {
         )]
         .into(),
     };
-    // The slot has what came behind it.
+    // The slot has already moved on to a new producer id.
     complete.pid = entry(8, TxnState::Empty).pid;
     complete.owed = vec![owed];
     let double = Double::new();
@@ -513,7 +513,7 @@ async fn what_is_still_owed_is_shown_with_its_partitions_and_groups() {
     let staged = &one["staged"][1];
     assert_eq!(staged["group"], "loading");
     assert!(staged.get("offsets").is_none() && staged["reason"].is_string());
-    // By the producer that is shown, too.
+    // The filter matches the reported producer id, not the slot's.
     let path = format!("/api/v1/transactions?producer_id={}", pid(3));
     let list = site.get(&path).await.json();
     assert_eq!(ids(&list), ["owed", "prepared"]);

@@ -17,7 +17,7 @@ fn form(path: &str, target: &[(&str, String)]) -> Markup {
     html! { form method="post" action=(action) { button.danger { "Abort transaction…" } } }
 }
 
-/// Starts the dry run of a transaction that its coordinator knows.
+/// A button that starts the dry run of aborting a transaction that its coordinator knows.
 pub(super) fn button(id: &str, (pid, epoch): (i64, i16), txn_seq: u64) -> Markup {
     let target = [
         ("id", id.to_owned()),
@@ -87,7 +87,7 @@ fn integer(visit: &Visit, name: &str) -> Result<i64, Failed> {
 
 enum Step {
     Confirm(Page),
-    /// Aborted; the page that shows the result.
+    /// The transaction was aborted. Holds the URL of the page that shows the result.
     Done(String),
 }
 

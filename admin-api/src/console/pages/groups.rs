@@ -38,7 +38,7 @@ pub(crate) async fn list(visit: Visit) -> Response {
     show(&visit, GROUPS, page).await
 }
 
-/// The two lags. The first is marked where a transaction is all that holds the group back.
+/// The two lag cells. The first is highlighted if only a transaction holds the group back.
 fn lags(lag: Option<i64>, to_stable: Option<i64>) -> Markup {
     html! {
         td.num { span.held[lag > to_stable && to_stable == Some(0)] { (or_dash(lag)) } }

@@ -1,4 +1,4 @@
-//! The pages, one subject a file.
+//! The console's pages, one per module.
 
 pub(super) mod abort;
 pub(super) mod audit;

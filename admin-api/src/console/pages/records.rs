@@ -8,7 +8,7 @@ use crate::console::words::{capital, counted, number};
 use crate::model::{LsoView, Payload, Record, RecordList};
 
 const RECORDS: u8 = 20;
-/// Reads that may be spent on finding the records before an offset.
+/// Maximum reads when searching for the records before an offset.
 const READS_MAX: usize = 24;
 
 /// The records that a page shows, and the offset that they were read from.
@@ -30,7 +30,8 @@ impl Window {
         }
     }
 
-    /// The records from the page's `offset` on, or those before its `before` or before the end.
+    /// Reads from the `offset` parameter. Without it, reads the records that precede the `before`
+    /// parameter or the end of the log.
     ///
     /// Compaction leaves gaps and a log is read forward, so the start is found by bisection.
     pub(super) async fn read(visit: &Visit, partition: &str, view: &LsoView) -> Self {

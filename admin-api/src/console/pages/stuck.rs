@@ -74,7 +74,7 @@ pub(super) fn none(found: &Findings) -> Markup {
     }
 }
 
-/// Who blocks whom.
+/// Names the transaction, and the groups or partitions that it blocks.
 pub(super) fn headline(it: &Finding) -> Markup {
     html! {
         @if let Some(id) = &it.transactional_id { (txn_link(id)) }
