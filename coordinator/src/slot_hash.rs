@@ -1,4 +1,4 @@
-//! The hash by which transactional ids and groups find their slot.
+//! The hash that maps transactional IDs and group IDs to slots.
 
 /// FNV-1a, 32 bit, of the UTF-8 bytes: the hash of slot files and group slots.
 pub fn fnv1a32(bytes: &[u8]) -> u32 {

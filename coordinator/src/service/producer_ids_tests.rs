@@ -9,7 +9,7 @@ use super::*;
 /// `(0 + 1) * 2^40`.
 const FIRST: i64 = 1_099_511_627_776;
 
-/// Tasks on this thread, time that passes at once where it is waited for, no randomness.
+/// A runtime, clock and random source. Sleeps end immediately if `late`, and otherwise never.
 #[derive(Debug)]
 struct Inline {
     handle: tokio::runtime::Handle,
@@ -60,7 +60,7 @@ fn env(late: bool) -> Env {
     }
 }
 
-/// What the step that fails leaves behind.
+/// Whether the write of the failing step reaches the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Leaves {
     Nothing,
@@ -72,13 +72,13 @@ struct Disk {
     durable: i64,
     steps: usize,
     reserves: usize,
-    /// From this step on everything fails; the step itself leaves this.
+    /// The first step that fails, and its effect. All later steps fail too, unless `once` is set.
     fails_at: Option<(usize, Leaves)>,
-    /// Only that step fails.
+    /// Only the step in `fails_at` fails.
     once: bool,
 }
 
-/// A file in memory. Every reservation needs a permit.
+/// An in-memory block file. Each reservation waits for a permit.
 #[derive(Debug)]
 struct TestFile {
     disk: Mutex<Disk>,
@@ -277,7 +277,7 @@ async fn a_stalled_file_is_waited_for_only_so_long() {
     let file = TestFile::new(0, 0);
     let ids = ProducerIds::start(&env(true), BrokerId(0), file.clone());
     assert_eq!(ids.next_id().await, Err(ProducerIdError::NotReady));
-    // What nobody waited for is used later.
+    // The reservation continues after the timeout, and the next caller uses its block.
     file.started
         .subscribe()
         .wait_for(|started| *started == 1)
@@ -311,7 +311,7 @@ async fn used_up_ids_and_a_stopped_service_say_so() {
     assert_eq!(stopped.next_id().await, Err(ProducerIdError::Stopped));
 }
 
-/// Takes up to 1950 ids in one life of the broker; true when every one was durable when it came.
+/// Takes up to 1950 IDs from a new allocator. Returns whether each was durable when allocated.
 async fn live(file: &Arc<TestFile>, seen: &mut BTreeSet<ProducerId>) -> bool {
     let ids = start(file);
     let mut durable = true;
@@ -325,7 +325,7 @@ async fn live(file: &Arc<TestFile>, seen: &mut BTreeSet<ProducerId>) -> bool {
 
 #[tokio::test]
 async fn no_crash_makes_an_id_come_twice() {
-    // A life of 1950 ids reads once and reserves three times.
+    // Allocating 1950 IDs takes one read and three reservations.
     for first in 0..5 {
         for second in 0..5 {
             for leaves in [Leaves::Nothing, Leaves::Everything] {

@@ -1,8 +1,8 @@
 //! The controller: the only writer of `assignment.json`, topic files and topic tombstones.
 //!
 //! It loads its state after claiming the role, decides from memory, and replaces one file at a
-//! time. After a failed write the topic is *unsettled*: its files must be reread before it can be
-//! changed again. A topic becomes visible to readers only with the assignment that lists it.
+//! time. After a failed write the topic's state is uncertain: its files must be reread before it
+//! can be changed again. A topic becomes visible to readers only with the assignment that lists it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -142,7 +142,7 @@ impl Controller {
         Ok(())
     }
 
-    /// Rereads every file whose last write failed. Topics that cannot be read stay unsettled.
+    /// Rereads every file whose last write failed. Topics that cannot be read stay uncertain.
     pub(super) async fn settle_all(&mut self) {
         self.settle_cluster().await;
         for name in self.unsettled.clone() {
@@ -247,7 +247,7 @@ impl Controller {
         self.changed(topic, outcome)
     }
 
-    /// Applies a successful write to the in-memory state, or marks the topic unsettled.
+    /// Applies a successful write to the in-memory state, or marks the topic as uncertain.
     fn changed(
         &mut self,
         topic: Topic,
@@ -306,7 +306,7 @@ impl Controller {
         self.topics.remove(&topic);
         self.dirty = true;
         if let Err(error) = self.files.bury(&name, id).await {
-            // The deletion is already committed. Settling the topic retries this step.
+            // The deletion is already committed. Reloading the topic retries this step.
             tracing::debug!(
                 %error,
                 topic = name,

@@ -194,7 +194,7 @@ mod tests {
         quarantine.copy(&DamageLog::default(), path, bytes).await
     }
 
-    /// Everything in the quarantine, with its bytes.
+    /// The name and content of every file in quarantine.
     async fn kept(volume: &Arc<dyn Volume>) -> Vec<(String, Bytes)> {
         let dir = layout::quarantine_dir();
         let mut kept = Vec::new();

@@ -129,7 +129,7 @@ impl SharedFiles {
         &self.0
     }
 
-    /// The paths in a directory; none if it is not there.
+    /// The paths in a directory; empty if it does not exist.
     async fn list(&self, dir: &VolumePath) -> Result<Vec<VolumePath>, VolumeError> {
         match self.volume().list(dir).await {
             Ok(names) => Ok(names.iter().map(|entry| dir.join(&entry.name)).collect()),

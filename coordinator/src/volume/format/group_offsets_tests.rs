@@ -1,4 +1,4 @@
-//! The consumer-offsets file: golden samples, older files, damage.
+//! Tests of a group's offsets file: golden samples, older files and corruption.
 
 use super::super::tests::{golden, keeps_unknown};
 use super::super::{decode, encode};
@@ -99,7 +99,7 @@ fn contradictions_are_damage() {
         sample(r#""producerEpoch":4"#, r#""producerEpoch":-4"#),
         sample(r#"{"1099511627779":2}"#, r#"{"1099511627779":3}"#)
             .replace(r#"{"1099511627779":3},"t"#, r#"{"1099511627779":4},"t"#),
-        // Without the epoch the number alone says it.
+        // Without `appliedEpoch`, the transaction number alone shows that the transaction ended.
         sample(r#"{"1099511627779":2}"#, r#"{"1099511627779":3}"#)
             .replace(r#""appliedEpoch":{"1099511627779":3},"#, ""),
         sample(r#"{"in/0":{"offset""#, r#"{"in":{"offset""#),

@@ -131,7 +131,7 @@ fn a_pair_that_does_not_fit_is_not_used() {
     assert_eq!(restore(&state(STATE), &index(INDEX), Uuid::nil()), Ok(None));
     let behind = INDEX.replace(r#""log_end_offset":100"#, r#""log_end_offset":99"#);
     assert_eq!(restore(&state(STATE), &index(&behind), TOPIC), Ok(None));
-    // Written before a crash that kept the older producer state: what lies ahead is replayed.
+    // A crash between the two writes leaves the index ahead. Replay rebuilds its later entries.
     let ahead = INDEX
         .replace(r#""log_end_offset":100"#, r#""log_end_offset":120"#)
         .replace(r#""base_offset":90"#, r#""base_offset":119"#)

@@ -1,4 +1,4 @@
-//! Slot files: what is written, what older volumes have, and what is damage.
+//! Tests of transaction slot files: round trips, older files and corruption.
 
 use store_adapter::volume::sum::with_sum;
 
@@ -6,7 +6,7 @@ use super::super::tests::golden;
 use super::super::{SlotText, decode, encode};
 use super::*;
 
-/// The example of the format's description.
+/// An entry as older volumes store it, without the fields that were added later.
 const OLD: &str = concat!(
     r#"{"orders-1":{"pid":1099511627779,"epoch":4,"partitions":[{"topic":"out","#,
     r#""partitions":[0,2]}],"ongoingSinceMs":1790000000000,"transactionTimeoutMs":60000,"#,
