@@ -1,4 +1,4 @@
-//! A complete engine, which keeps its rows in memory, and the conformance suite on it:
+//! A complete engine that keeps its rows in memory, and a run of the conformance suite against it:
 //!
 //! ```text
 //! cargo run -p store-adapter --features conformance --example engine
@@ -34,7 +34,7 @@ struct Shard {
     logs: BTreeMap<i64, Log>,
 }
 
-/// The lock stands for the transactions of a database.
+/// The mutex stands in for a database's transactions.
 #[derive(Debug, Clone, Default)]
 struct InMemory(Arc<Mutex<BTreeMap<ShardId, Shard>>>);
 
@@ -116,7 +116,7 @@ impl Engine for InMemory {
     }
 }
 
-/// It can simulate neither a kill nor a power failure, so those tests end early.
+/// This harness can simulate neither a kill nor a power failure, so those tests end early.
 impl Harness for InMemory {
     fn env(&self) -> Env {
         Env::real()

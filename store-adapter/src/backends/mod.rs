@@ -1,5 +1,5 @@
 //! The implementations of [`crate::store::LogStore`], one module each. A new store belongs here,
-//! and must pass the conformance suite. `guard` contains panics of the engines below them.
+//! and must pass the conformance suite. `guard` catches a storage engine's panics during drop.
 
 pub mod guard;
 pub mod journal;

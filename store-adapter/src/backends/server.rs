@@ -10,7 +10,7 @@ use super::s3::{S3, S3Config};
 use crate::runtime::Env;
 use crate::store::StoreError;
 
-/// Where a store is. `Display` and `Debug` show no secret.
+/// The location of a store on a server. `Display` and `Debug` show no secrets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Server {
@@ -33,7 +33,8 @@ impl Server {
         }
     }
 
-    /// Does not connect yet. With `must_exist`, attaching fails instead of creating the store.
+    /// Creates the store without connecting. With `must_exist`, attaching fails if the server holds
+    /// no store yet, instead of creating one.
     #[allow(unused_variables, reason = "it depends on the features")]
     pub fn store(&self, env: Env, must_exist: bool) -> Result<RemoteStore, StoreError> {
         match *self {

@@ -1,9 +1,9 @@
 //! The `strict:` store: a [`MemoryStore`] with the weakest guarantees that a store may give, to
 //! test that higher layers rely on nothing more.
 //!
-//! A *group* (an atomic write) covers one log, a batch is at most 1 MiB, a commit takes 5 ms, and
-//! reads may lag behind commits. A group can fail with an unknown outcome, either every n-th one or
-//! on a test's request. Nothing is persisted.
+//! An atomic write covers one log, a batch is at most 1 MiB, a commit takes 5 ms, and reads may lag
+//! behind commits. A write can fail with an unknown outcome, either every n-th one or on a test's
+//! request. Nothing is persisted.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

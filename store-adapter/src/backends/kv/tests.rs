@@ -1,4 +1,4 @@
-//! Databases as earlier versions wrote them, and logs that pass a sieve.
+//! Tests of the kv store: databases written by earlier versions, compaction and sweeps.
 
 #![allow(clippy::disallowed_methods, reason = "tests have tasks of their own")]
 
@@ -27,9 +27,8 @@ const LOG: LogId = LogId {
     topic: Uuid::from_u128(1),
     partition: 0,
 };
-/// Bytes of a batch.
 const BATCH: usize = 150_000;
-/// Bytes of a piece of earlier versions.
+/// The chunk size that earlier versions wrote.
 const OLD_PIECE: usize = 64 << 10;
 
 async fn open(dir: &Path, instance: u64) -> KvStore {
@@ -65,14 +64,14 @@ fn trim(start: i64) -> Op {
     }
 }
 
-/// Does something to the database of a store that is closed.
+/// Runs `work` on the database of a closed store.
 async fn alone<T: Send + 'static>(dir: &Path, work: impl FnOnce(&Db) -> T + Send + 'static) -> T {
     let path = dir.join(sled_dir(SHARD).as_str());
     let work = move || work(&Db::open(path, "the test's".to_owned(), 1 << 20).unwrap());
     tokio::task::spawn_blocking(work).await.unwrap()
 }
 
-/// The pieces of all batches, by their keys.
+/// The chunks of all batches, by key.
 fn pieces(db: &Db) -> BTreeMap<Vec<u8>, Bytes> {
     let mut found = BTreeMap::new();
     db.each(vec![b'd']..vec![b'e'], |key, piece| {
@@ -104,7 +103,6 @@ async fn batches_in_larger_pieces_are_read_and_removed() {
             batch.extend_from_slice(piece);
             changes.remove(key.clone());
         }
-        // Birth and base offset are those of the keys.
         for (batch, bytes) in &batches {
             let birth = u64::from_be_bytes(batch[1..9].try_into().unwrap());
             let base = i64::from_be_bytes(batch[9..].try_into().unwrap());
@@ -121,7 +119,7 @@ async fn batches_in_larger_pieces_are_read_and_removed() {
     let read = store.read(LOG, 0, usize::MAX, i64::MAX).await.unwrap();
     assert_eq!(read, sent);
     store.submit(vec![trim(2)]).await.unwrap();
-    // What a trim leaves is removed between rounds.
+    // The writer removes trimmed keys between group commits.
     store.submit(vec![append(2)]).await.unwrap();
     store.submit(vec![append(3)]).await.unwrap();
     store.close().await.unwrap();
@@ -129,7 +127,7 @@ async fn batches_in_larger_pieces_are_read_and_removed() {
     assert_eq!(left, 2 * BATCH.div_ceil(keys::PIECE_BYTES));
 }
 
-/// Keeps every so many.
+/// A compaction filter that keeps the batches whose base offsets are multiples of this number.
 #[derive(Debug)]
 struct Every(i64);
 
@@ -154,7 +152,7 @@ fn every(each: i64, upto: i64) -> Rewrite {
     }
 }
 
-/// A store with so many batches of so many bytes, of one record each.
+/// A store with `batches` single-record batches of `bytes` bytes each.
 async fn filled(dir: &Path, batches: i64, bytes: usize) -> KvStore {
     let store = open(dir, 1).await;
     store.create(LOG, "orders", SHARD).await.unwrap();
@@ -169,8 +167,8 @@ fn is_full(batch: &StoredBatch) -> bool {
     BatchHeader::read(&batch.bytes).unwrap().records_count > 0
 }
 
-/// All batches from the start on; each offset has one that answers for it, and the store knows how
-/// many bytes they are.
+/// Reads the whole log. Checks that its batches and pieces cover every offset, and that the store
+/// reports their total size.
 async fn all(store: &KvStore) -> Vec<StoredBatch> {
     let bounds = store.bounds(LOG).unwrap();
     let (mut found, mut next): (Vec<StoredBatch>, _) = (Vec::new(), bounds.start);
@@ -224,7 +222,7 @@ async fn what_passes_a_sieve_stays_and_the_rest_goes() {
         sent.iter().filter(keep).cloned().collect::<Vec<_>>()
     };
     assert_eq!(full(&all(&store).await), kept(30));
-    // The last one stays, whatever is asked.
+    // The log's last batch is kept even if the filter removes it.
     let done = store.rewrite(every(4, 40)).await.unwrap();
     assert_eq!(done.upto, 40);
     let left = all(&store).await;
@@ -234,7 +232,7 @@ async fn what_passes_a_sieve_stays_and_the_rest_goes() {
     store.close().await.unwrap();
     let store = open(dir.path(), 2).await;
     assert_eq!(all(&store).await, left);
-    // A start in a gap, and one behind it.
+    // Trim into a compaction gap, then to the first batch after it.
     for start in [9, 12, 39] {
         store.submit(vec![trim(start)]).await.unwrap();
         let now = all(&store).await;
@@ -283,7 +281,7 @@ async fn sieves_trims_and_openings_in_any_order_leave_what_a_model_has() {
         let dir = tempfile::tempdir().unwrap();
         let mut store = filled(dir.path(), 3, 500).await;
         let mut instance = 1;
-        // Whether a batch was sifted out.
+        // For each batch, whether compaction removed it.
         let mut gone = vec![false; 3];
         let mut sent = all(&store).await;
         for step in 0..40 {
@@ -323,7 +321,7 @@ async fn sieves_trims_and_openings_in_any_order_leave_what_a_model_has() {
                 .filter(|(batch, gone)| batch.base_offset >= start && !**gone);
             let there: Vec<StoredBatch> = there.map(|(batch, _)| batch.clone()).collect();
             let mut found = full(&all(&store).await);
-            // One that also answers for the start may lie before it.
+            // The first batch returned may begin before the log start offset.
             found.retain(|batch| batch.base_offset >= start);
             assert_eq!(found, there, "{what}");
         }
@@ -368,7 +366,7 @@ async fn readers_in_the_middle_see_whole_batches_and_go_forward() {
     store.close().await.unwrap();
 }
 
-/// A volume that counts how often it is looked who owns something.
+/// A volume that counts ownership checks.
 #[derive(Debug)]
 struct Watched {
     inner: PosixVolume,
@@ -423,7 +421,7 @@ impl Volume for Watched {
     }
 }
 
-/// A clock by which every look is an hour later, and nobody who sleeps wakes up.
+/// A clock that advances by an hour on every read, and whose sleeps never end.
 #[derive(Debug, Default)]
 struct Hours(AtomicU64);
 
@@ -458,7 +456,7 @@ async fn who_sweeps_looks_whether_the_shard_is_still_its_own() {
     store.open_shard(SHARD, owner).await.unwrap();
     store.create(LOG, "orders", SHARD).await.unwrap();
     store.acquire(LOG, EPOCH).await.unwrap();
-    // More keys than one step removes, and than a few do.
+    // Enough keys that the sweep needs many steps.
     for group in 0..8 {
         let ops = (0..500).map(|n| sized(group * 500 + n, 80)).collect();
         store.submit(ops).await.unwrap();

@@ -38,7 +38,7 @@ pub(super) async fn attach(
     if is_new && must_exist {
         return Err(not_found(config));
     }
-    // A schema that an administrator has prepared needs no right to create one.
+    // Skip this if an administrator has prepared the schema: the user may lack the privilege.
     if !exists.get::<_, bool>(0) {
         let create = format!("CREATE SCHEMA \"{schema}\"");
         txn.batch_execute(&create).await.map_err(failed)?;
@@ -81,7 +81,7 @@ async fn check_format(
     )
 }
 
-/// Reads the logs of every shard as of one moment.
+/// Reads the logs of every shard from one snapshot.
 pub(super) async fn inspect(
     client: &mut Session,
     config: &PostgresConfig,

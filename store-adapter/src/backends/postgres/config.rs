@@ -28,11 +28,11 @@ const PARAMETERS: [&str; 11] = [
     "allow_fsync_off",
 ];
 
-/// How a PostgreSQL store is reached. `Display` and `Debug` leave out the password.
+/// The connection settings of a PostgreSQL store. `Display` and `Debug` omit the password.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct PostgresConfig {
-    /// The name of each host, and how to sign in there.
+    /// The name and the driver configuration of each host.
     pub(super) hosts: Vec<(String, tokio_postgres::Config)>,
     pub(super) tls: ClientConfig,
     pub(super) schema: String,
@@ -67,7 +67,7 @@ impl PartialEq for PostgresConfig {
 
 impl Eq for PostgresConfig {}
 
-/// The query of a URL. The last value of a name counts.
+/// The query parameters of a URL. If a name is repeated, its last value is used.
 struct Parameters<'a>(BTreeMap<&'a str, String>);
 
 impl<'a> Parameters<'a> {
@@ -103,8 +103,8 @@ impl<'a> Parameters<'a> {
     }
 }
 
-/// As in libpq, the weaker modes check the certificate only if a file of roots is given. Anyone can
-/// get a certificate from the system's roots, so those prove nothing without the host's name.
+/// As in libpq, the weaker modes verify the certificate only if a root certificate file is given.
+/// Anyone can get a certificate from the system's CAs, so those also require a host name check.
 fn tls(
     parameters: &Parameters<'_>,
     read: impl Fn(&str, &str) -> Result<String, String>,
@@ -147,7 +147,7 @@ impl PostgresConfig {
     /// Parses `postgres://USER@HOST:PORT/DATABASE?NAME=VALUE&...`. `read` returns the text of a
     /// file that a parameter names. `password` is used unless the URL has one or names a file.
     ///
-    /// The error completes "a URL in which", and repeats no value.
+    /// The error message completes the phrase "a URL in which", and contains no value from the URL.
     pub fn parse(
         url: &str,
         password: Option<&str>,

@@ -1,4 +1,4 @@
-//! One connection, and what its errors mean.
+//! One PostgreSQL connection, and the mapping of its errors to store errors.
 
 use std::collections::BTreeMap;
 use std::error::Error as _;
@@ -31,7 +31,7 @@ pub(super) fn text(error: &Error) -> String {
     }
 }
 
-/// The error of a statement that can be repeated, or that the server has rejected.
+/// Maps the error of a statement that is safe to retry, or that the server has rejected.
 #[allow(clippy::needless_pass_by_value, reason = "it is passed to map_err")]
 pub(super) fn failed(error: Error) -> StoreError {
     if error.code() == Some(&SqlState::DISK_FULL) {
@@ -42,8 +42,8 @@ pub(super) fn failed(error: Error) -> StoreError {
     StoreError::Unavailable(format!("PostgreSQL: {}", text(&error)))
 }
 
-/// The error of a commit. A session that is terminated may have committed first. So may one that
-/// a pooler has lost, which the pooler reports in the class 08, "connection exception".
+/// Maps the error of a commit. The outcome is unknown if the session was terminated, or if a pooler
+/// lost it, which the pooler reports with SQLSTATE class 08, "connection exception".
 pub(super) fn failed_commit(error: Error) -> StoreError {
     let is_rejection = |it: &DbError| {
         it.parsed_severity() == Some(Severity::Error) && !it.code().code().starts_with("08")
@@ -58,7 +58,7 @@ pub(super) fn failed_commit(error: Error) -> StoreError {
     StoreError::Uncertain { fenced: false }
 }
 
-/// Dropping it closes the connection, even while a statement runs.
+/// A database session. Dropping it closes the connection, even while a statement runs.
 #[derive(Debug)]
 pub(super) struct Session {
     client: Client,

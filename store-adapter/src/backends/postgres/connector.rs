@@ -16,20 +16,20 @@ use super::connection::{Session, failed, text};
 use crate::runtime::{Env, Told};
 use crate::store::StoreError;
 
-/// Poolers reject or drop these as startup options. The planner must not choose a scan of the whole
-/// table while that is still small.
+/// Applied with `SET`, because poolers reject or drop these as startup options. Sequential scans
+/// are disabled because the planner would choose one while a table is still small.
 const SETTINGS: &str = "SET synchronous_commit = on; SET lock_timeout = 2000; \
     SET default_transaction_isolation = 'read committed'; SET enable_seqscan = off; \
     SET jit = off; SET client_min_messages = warning";
 
-/// How long startup waits for a busy server. It is less than the time limit of a call.
+/// How long startup waits for a busy server. It is shorter than the timeout of an engine call.
 const STARTUP: Duration = Duration::from_secs(15);
 const STARTUP_RETRY: Duration = Duration::from_millis(500);
 
-/// No host has granted a session.
+/// The error when no host accepted a connection.
 struct NoSession {
     error: StoreError,
-    /// One of them may grant one soon.
+    /// Whether at least one host may accept a retry.
     is_busy: bool,
 }
 
@@ -43,7 +43,7 @@ fn io_kind(error: &Error) -> Option<io::ErrorKind> {
     Some(error.source()?.downcast_ref::<io::Error>()?.kind())
 }
 
-/// Whether the driver has passed over a host because it allows no writes.
+/// Whether the driver skipped a host because it is read-only.
 fn is_read_only(error: &Error) -> bool {
     io_kind(error) == Some(io::ErrorKind::PermissionDenied)
 }
@@ -63,9 +63,9 @@ pub(super) struct Connector {
     pub(super) config: PostgresConfig,
     /// The sockets are real, so the clock is too. The first use is on the async workers.
     pub(super) env: LazyLock<Env>,
-    /// A tool that only reads may also use a standby.
+    /// `false` for tools that only read, which may also use a standby.
     pub(super) is_broker: AtomicBool,
-    /// The host that granted the last session. It is tried first, because another may hang.
+    /// The host that accepted the last connection. It is tried first, because another may hang.
     last_host: AtomicUsize,
 }
 
@@ -79,7 +79,8 @@ impl Connector {
         }
     }
 
-    /// The driver's own limit covers only the TCP connection, to each address of a host.
+    /// Limits the whole of `work`. The driver's own timeout covers only each TCP connection
+    /// attempt.
     async fn in_time<T>(&self, work: impl Future<Output = T>) -> Result<T, String> {
         let limit = self.config.connect_timeout * 2;
         tokio::select! {
@@ -97,13 +98,13 @@ impl Connector {
         configured.map_err(|late| StoreError::Unavailable(format!("PostgreSQL: {late}")))?
     }
 
-    /// Also checks that no pooler shares the session with other clients. That comes first, because
-    /// they would inherit its settings.
+    /// Opens a session, and checks that no pooler shares it with other clients. The check precedes
+    /// the settings, because those clients would inherit them.
     pub(super) async fn open_first(&self) -> Result<Session, StoreError> {
         let session = self.connect_patiently().await?;
         let mark = "SET fencepost.session = 'own'";
         session.batch_execute(mark).await.map_err(failed)?;
-        // Only a server that gives each client its own session runs out of them here.
+        // A failure is harmless: only a server with one session per client runs out of them here.
         let other = self.connect().await.ok();
         if let Some(other) = &other {
             let mark = "SET fencepost.session = 'other'";
@@ -138,8 +139,8 @@ impl Connector {
         }
     }
 
-    /// The first host that allows writes. Without one, a read-only database can still be read, but
-    /// a broker does not choose among several: one may be a former primary.
+    /// Connects to the first writable host, or else to a read-only one. A broker with several hosts
+    /// never falls back, because a read-only host may be a former primary.
     async fn connect(&self) -> Result<Session, NoSession> {
         let (config, mut causes, mut is_busy) = (&self.config, Vec::new(), false);
         let is_list = config.hosts.len() > 1;

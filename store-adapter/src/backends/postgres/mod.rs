@@ -1,5 +1,5 @@
-//! The PostgreSQL store: an [`Engine`] whose rounds are single statements. `schema.sql` has the
-//! tables, and the view and function with which people read records.
+//! The PostgreSQL store: an [`Engine`] that runs each group commit ([`Round`]) as one statement.
+//! `schema.sql` defines the tables, and a view and a function for querying records with SQL.
 
 mod attach;
 mod config;
@@ -44,9 +44,9 @@ impl Postgres {
         &self.pool.connector.config
     }
 
-    /// The rows of a span, with `more` columns after those of their pieces.
+    /// Selects the rows of a span. The extra columns, `more`, follow the four that `piece` reads.
     async fn select(&self, more: &str, span: Span) -> Result<Vec<tokio_postgres::Row>, StoreError> {
-        // The length of a value is known without reading it.
+        // `octet_length` does not read the value itself.
         let sql = format!(
             "SELECT first_offset, last_offset, size, max_timestamp{more} FROM ( \
                  SELECT *, octet_length(bytes)::bigint AS size, \
@@ -68,7 +68,7 @@ impl Postgres {
     }
 }
 
-/// The first four columns of a row.
+/// Builds a [`Piece`] from the first four columns of a row.
 fn piece(row: &tokio_postgres::Row) -> Piece {
     Piece {
         base: row.get(0),
@@ -97,7 +97,7 @@ async fn sweep(client: &Session, shard: i64) -> Result<bool, tokio_postgres::Err
             "UPDATE logs SET swept_offset = $3 WHERE shard = $1 AND log = $2"
         };
         let parts = format!("DELETE FROM parts WHERE {garbage}");
-        // Each is a transaction of its own, which cannot deadlock with a round.
+        // Each statement is its own transaction, so it cannot deadlock with a group commit.
         for sql in [&*rows, &parts, done] {
             let statement = client.prepare_cached(sql).await?;
             let count = client.execute(&statement, &[&shard, &log, &below]).await?;
@@ -165,7 +165,7 @@ impl Engine for Postgres {
         Box::pin(self.pool.with(Purpose::Sweep, work))
     }
 
-    /// This may have been the last shard, whose sweeps made the pool notice idle sessions.
+    /// Idle sessions expire only when the pool is used, which stops with the last shard's sweeps.
     fn release(&self, _: Claim) {
         self.pool.close_idle();
     }

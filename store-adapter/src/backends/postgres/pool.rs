@@ -1,5 +1,5 @@
-//! The sessions of a broker. It opens them one at a time and in the background, so a caller takes
-//! whichever is free first. If the server grants no more, callers share those that are open.
+//! A broker's connection pool. It opens sessions one at a time in the background, and a caller
+//! takes the first that is free. If the server accepts no more, callers share the open ones.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,10 +15,10 @@ use crate::store::StoreError;
 
 /// A session is closed after this long without use. Sweeps keep one open.
 const IDLE_MAX: Duration = Duration::from_secs(4);
-/// After a failure to open another session, while some are in use.
+/// The delay after a failure to open another session while some are in use.
 const RETRY: Duration = Duration::from_secs(2);
 
-/// Each has its own share of the pool, so that neither reads nor sweeps delay a commit.
+/// Each purpose has its own share of the pool, so that neither reads nor sweeps delay a commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Purpose {
     Write,
@@ -28,9 +28,9 @@ pub(super) enum Purpose {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Only writes use it, and it is never closed for being idle.
+    /// A session reserved for writes. It is never closed for being idle.
     kept: Option<Session>,
-    /// With the time of their last use, the most recent last.
+    /// The idle sessions, each with the time of its last use; the most recent is last.
     idle: Vec<(Session, Duration)>,
     in_use: usize,
     is_opening: bool,
@@ -52,7 +52,7 @@ impl State {
 #[derive(Debug)]
 pub(super) struct Pool {
     pub(super) connector: Connector,
-    /// By [`Purpose`]. They add up to the pool's size.
+    /// The session limit of each [`Purpose`]. The limits add up to the pool's size.
     shares: [Semaphore; 3],
     state: Mutex<State>,
     changed: Notify,
@@ -84,7 +84,7 @@ impl Pool {
         self.connector.env.clock.monotonic()
     }
 
-    /// Opens the first session, with the checks of startup.
+    /// Opens the first session and runs the startup checks.
     pub(super) async fn start(&self) -> Result<(), StoreError> {
         let session = self.connector.open_first().await?;
         self.state.lock().idle = vec![(session, self.now())];

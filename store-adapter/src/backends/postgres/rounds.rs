@@ -1,4 +1,4 @@
-//! Claims and rounds. Both lock the shard's row, which puts them in one order.
+//! Claims and group commits. Both lock the shard's row, which serializes them.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -16,7 +16,7 @@ use crate::record::control::EndTxnMarker;
 use crate::remote::{Change, Claim, Head, Logs, RECOVERY_ADVICE, Round, Row};
 use crate::store::{Bounds, Piece, StoreError};
 
-/// The shard, and the two numbers of the owner.
+/// The shard and the two parts of the owner epoch, as SQL parameters.
 fn numbers(claim: Claim) -> [i64; 3] {
     let instance = i64::try_from(claim.owner.instance).unwrap_or(i64::MAX);
     [
@@ -31,8 +31,8 @@ fn is_blocked<T>(outcome: &Result<T, Error>) -> bool {
     code == Some(&SqlState::LOCK_NOT_AVAILABLE)
 }
 
-/// Ends the session that holds the shard's row, unless the shard has a higher owner. A broker that
-/// is paused in the middle of a request keeps that lock despite every timeout of the server.
+/// Terminates the session that locks the shard's row, unless the shard has a higher owner epoch. A
+/// broker that is paused in the middle of a request keeps that lock despite all server timeouts.
 async fn unblock(client: &Session, claim: Claim) -> Result<(), StoreError> {
     let sql = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity, shards \
                WHERE shard = $1 AND (owner_assignment, owner_instance) <= ($2, $3) \
@@ -54,7 +54,7 @@ pub(super) async fn claim(client: &mut Session, claim: Claim) -> Result<(i64, Lo
         unblock(client, claim).await?;
         claimed = try_claim(client, claim).await;
     }
-    // The claim exposes its predecessor's last round, so the standby must have both.
+    // The claim exposes the previous owner's last commit, so the standby must have both.
     while claimed.is_ok() && client.take_unreplicated() {
         claimed = try_claim(client, claim).await;
     }
@@ -63,7 +63,7 @@ pub(super) async fn claim(client: &mut Session, claim: Claim) -> Result<(i64, Lo
 
 async fn try_claim(client: &mut Session, claim: Claim) -> Result<Option<(i64, Logs)>, Error> {
     let [shard, assignment, instance] = numbers(claim);
-    // The row is created on its own: `unblock` could not see one that is not committed.
+    // Insert the row in a separate transaction: `unblock` cannot see an uncommitted row.
     let create = "INSERT INTO shards SELECT $1, 0, 0, $2, 0 \
                   WHERE NOT EXISTS (SELECT FROM shards WHERE shard = $1) ON CONFLICT DO NOTHING";
     client.execute(create, &[&shard, &Uuid::nil()]).await?;
@@ -114,7 +114,7 @@ pub(super) async fn logs(txn: &Transaction<'_>, shard: i64) -> Result<Logs, Erro
     Ok(logs.collect())
 }
 
-/// The producer of a batch, and what it is to the view `outcomes`.
+/// The producer ID of a batch, and its kind for the `outcomes` view.
 fn describe(row: &Row) -> (i64, &'static str) {
     let Ok(header) = BatchHeader::read(&row.bytes) else {
         return (-1, "other");

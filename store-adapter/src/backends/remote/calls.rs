@@ -1,4 +1,4 @@
-//! Calls to the engine: on the async workers, with a time limit, and counted.
+//! Runs calls to the engine on the async workers, with timeouts and metrics.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -15,11 +15,11 @@ use crate::store::registry::Registry;
 use crate::store::{Piece, Requests, StoreError};
 
 const CALL_MAX: Duration = Duration::from_secs(20);
-/// How long startup retries transient errors: of attaching, and then of the first claims.
+/// How long startup retries transient errors: once for attaching, and again for the first claims.
 const STARTUP: Duration = Duration::from_secs(30);
 const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(2);
-/// Reads that wait for the engine at a time.
+/// Maximum number of concurrent reads from the engine.
 const READS_MAX: usize = 16;
 
 pub(super) fn no_response() -> StoreError {
@@ -30,7 +30,7 @@ fn bytes<'a>(rows: impl IntoIterator<Item = &'a Row>) -> u64 {
     rows.into_iter().map(|row| row.piece.bytes).sum()
 }
 
-/// What the store and its tasks share.
+/// The state shared by the store and its tasks.
 #[derive(Debug)]
 pub(super) struct Core {
     pub(super) env: Env,
@@ -40,7 +40,7 @@ pub(super) struct Core {
     pub(super) calls: Requests,
     pub(super) counts: OnceLock<Counts>,
     reads: Semaphore,
-    /// Later claims are tried once, because a running broker retries them itself.
+    /// After this time a claim is tried only once, because a running broker retries it itself.
     startup_ends: Mutex<Duration>,
 }
 
@@ -63,7 +63,7 @@ impl Core {
         log.shard.check_open().map(|()| log)
     }
 
-    /// May be awaited on any thread. A call that takes too long is `Uncertain`.
+    /// Makes one call, and returns `Uncertain` if it times out. May be awaited on any thread.
     async fn attempt<T: Send + 'static, F>(
         &self,
         (name, bytes): (&'static str, impl FnOnce(&T) -> u64),
@@ -95,7 +95,7 @@ impl Core {
         outcome
     }
 
-    /// The same for a call that may simply be made again.
+    /// Like `attempt`, for a call that is safe to retry: a timeout returns `Unavailable`.
     async fn ask<T: Send + 'static, F>(
         &self,
         counted: (&'static str, impl FnOnce(&T) -> u64),
@@ -114,7 +114,7 @@ impl Core {
         *self.startup_ends.lock() = self.env.clock.monotonic() + STARTUP;
     }
 
-    /// Repeats a call after a transient error, until startup ends.
+    /// Retries a call after transient errors, until the startup deadline.
     async fn persist<T, F>(&self, call: impl Fn() -> F) -> Result<T, StoreError>
     where
         F: Future<Output = Result<T, StoreError>>,
@@ -148,7 +148,7 @@ impl Core {
         Ok(())
     }
 
-    /// It has no time limit, because it loads every shard.
+    /// Loads every shard, so it has no timeout.
     pub(super) async fn inspect(&self, id: String) -> Result<Vec<(ShardId, Logs)>, StoreError> {
         let inspect = || {
             let (engine, id) = (Arc::clone(&self.engine), id.clone());

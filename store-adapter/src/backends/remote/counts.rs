@@ -1,7 +1,8 @@
-//! Counts each shard's commits on the volume too, to notice that the store or the volume has gone
-//! back in time (`docs/decisions/0028-commits-are-counted-on-the-volume.md`).
+//! Counts each shard's commits on the volume as well as in the store, to detect that either was
+//! rolled back, for example by a failover or a restore (`INV-S7`). See
+//! `docs/decisions/0028-commits-are-counted-on-the-volume.md`.
 //!
-//! Each owner overwrites a file of its own, so a fenced one cannot lower its successor's count.
+//! Each owner writes its own file, so a fenced owner cannot lower its successor's count.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,11 +24,11 @@ use crate::volume::{Volume, VolumeError, VolumeFile, VolumePath};
 /// Commits between two syncs of the file.
 const SYNC_EVERY: i64 = 256;
 const FILE_MAX: u64 = 4096;
-/// What an operator does about a store and a volume that disagree.
+/// The advice for an operator whose store and volume disagree.
 pub const RECOVERY_ADVICE: &str = "restore both from the same moment, or stop all brokers and run \
                                    `fencepost store recover`";
 
-/// The range in which the number of the shard's last commit must lie.
+/// The valid range for the number of the shard's last commit in the store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 struct Count {
     acknowledged: i64,
@@ -35,7 +36,7 @@ struct Count {
 }
 
 impl Count {
-    /// One more commit may be in flight.
+    /// The limit allows for one commit in flight and, while the shard is open, for unsynced counts.
     fn new(acknowledged: i64, is_closed: bool) -> Self {
         let limit = acknowledged + 1 + if is_closed { 0 } else { SYNC_EVERY };
         Self {
@@ -44,7 +45,7 @@ impl Count {
         }
     }
 
-    /// Always of the same length, so that it can be overwritten in place.
+    /// The encoding has a fixed length, so that the file can be overwritten in place.
     fn encode(self) -> Bytes {
         let (acknowledged, limit) = (self.acknowledged, self.limit);
         with_sum(format!(r#"{{"acknowledged":{acknowledged:19},"limit":{limit:19}}}"#).as_bytes())
@@ -71,7 +72,7 @@ type Reply = oneshot::Sender<Result<(), StoreError>>;
 /// A commit's number, or `None` when the shard closes.
 type Update = (Option<i64>, Reply);
 
-/// The files of the open shards, each with a thread that writes it.
+/// The count files of the open shards, each with a thread that writes it.
 #[derive(Debug)]
 pub(super) struct Counts {
     env: Env,
@@ -107,8 +108,8 @@ async fn files(volume: &dyn Volume, shard: ShardId) -> Result<Files, StoreError>
     Ok(files.collect())
 }
 
-/// Forgets the counts, so that brokers accept the store as it is. No broker may run. Awaited in an
-/// I/O task only.
+/// Removes the counts, so that brokers accept the store's current state. No broker may be running.
+/// Await it only in an I/O task.
 pub async fn forget_commit_counts(volume: &dyn Volume) -> Result<(), StoreError> {
     let failed = |error| volume_error(&error);
     for shard in shards(volume).await? {
@@ -130,7 +131,7 @@ impl Counts {
         }
     }
 
-    /// Checks the number of the last commit that a claim found, and counts on from there.
+    /// Checks the store's last commit, `stored`, against the count, and resumes counting from it.
     pub(super) async fn open(&self, claim: Claim, stored: i64) -> Result<(), StoreError> {
         let owned = self.owned();
         let ((opened, outcome), (writer, updates)) =
@@ -148,20 +149,20 @@ impl Counts {
         Ok(())
     }
 
-    /// Copies the count to the file of an owner that the store has fenced. If that is because the
-    /// volume is outdated, later owners would otherwise take this one for an older release.
+    /// Copies the count to the file of an owner that the store has fenced. If the cause is an
+    /// outdated volume, later owners would otherwise mistake this one for a release without counts.
     pub(super) async fn pass_on(&self, claim: Claim) {
         let owned = self.owned();
         let task = async move {
             if let Ok((file, _, Some(count))) = survey(&owned, claim).await {
-                // The next attempt to open the shard repeats it.
+                // On failure, the next attempt to open the shard retries the write.
                 (file.write_at(0, &[count.encode()]).await).unwrap_or_default();
             }
         };
         (self.env.runtime.spawn_io("commit-count", Box::pin(task))).await;
     }
 
-    /// The disagreements with these last commits, without a change. Awaited in an I/O task only.
+    /// Returns the shards whose count disagrees with `stored`. Read-only; await it in an I/O task.
     pub(super) async fn compare(
         &self,
         stored: &BTreeMap<ShardId, i64>,
@@ -196,7 +197,7 @@ impl Counts {
         })
     }
 
-    /// Counts a commit, or with `None` notes that the shard has closed.
+    /// Counts a commit, or with `None` records that the shard has closed.
     pub(super) async fn record(
         &self,
         shard: ShardId,
@@ -235,7 +236,7 @@ async fn keep(file: &dyn VolumeFile, stored: i64, mut updates: mpsc::UnboundedRe
     }
 }
 
-/// `None` if the file is gone, or its owner has not filled it.
+/// Reads a count; `None` if the file is missing or its owner has not written it yet.
 async fn read(volume: &dyn Volume, path: &VolumePath) -> Result<Option<Count>, StoreError> {
     // The first read may overlap the last write of a fenced owner.
     for _ in 0..2 {
@@ -256,8 +257,8 @@ async fn read(volume: &dyn Volume, path: &VolumePath) -> Result<Option<Count>, S
     })
 }
 
-/// The newest count and its writer. Its limit is lifted if a release that keeps no count has owned
-/// the shard since.
+/// The newest count and the owner that wrote it. The count has no upper limit if a release without
+/// counts has owned the shard since.
 async fn newest(
     owned: &OwnedFiles,
     shard: ShardId,
@@ -286,7 +287,7 @@ async fn survey(
     let dir = dir(claim.shard);
     let own = dir.join(&format!("{}.json", claim.owner));
     volume.create_dir_all(&dir).await.map_err(failed)?;
-    // First, because only a listing after a create is current.
+    // Create before listing: only a listing that follows a create is guaranteed to be current.
     let file = match volume.create_new(&own).await {
         Err(VolumeError::AlreadyExists { .. }) => volume.open_write(&own).await,
         file => file,
@@ -294,7 +295,7 @@ async fn survey(
     let (file, files) = (file.map_err(failed)?, files(&**volume, claim.shard).await?);
     let found = match newest(owned, claim.shard, &files).await? {
         Some((writer, _)) if writer > claim.owner => return Err(StoreError::Fenced),
-        // Such a release may have owned the shard too briefly to record that.
+        // A release without counts may have owned the shard in between, too briefly to record it.
         Some((writer, count)) if claim.owner.assignment - writer.assignment > 1 => Some(Count {
             limit: i64::MAX,
             ..count
@@ -304,8 +305,9 @@ async fn survey(
     Ok((file, files, found))
 }
 
-/// Replaces the files of earlier owners with this owner's. After a disagreement it gets the old
-/// count, so that the next owner finds the disagreement too.
+/// Replaces the files of earlier owners with this owner's. Fails if `stored` disagrees with the
+/// count, which keeps the shard offline (`INV-S7`). The new file then holds the old count, so that
+/// the next owner detects the disagreement too.
 async fn take_over(
     owned: &OwnedFiles,
     claim: Claim,
@@ -320,7 +322,7 @@ async fn take_over(
     file.sync_data().await.map_err(failed)?;
     volume.sync_dir(&dir(claim.shard)).await.map_err(failed)?;
     for (_, path) in files.range(..claim.owner) {
-        // One that stays is ignored, and the next owner tries again.
+        // A file that remains is ignored, and the next owner retries the removal.
         volume.remove(path).await.unwrap_or_default();
     }
     match rejected {
@@ -378,7 +380,7 @@ mod tests {
             (false, "1.2", 268, Some("older than the store")),
             (true, "2.1", 11, None),
             (true, "2.1", 12, Some("older than the store")),
-            // The owner in between may have been of a release that keeps no count.
+            // The owner in between may have run a release without counts.
             (true, "3.1", 12, None),
         ] {
             let found = open(&counted(is_closed).await, owner, stored).await.err();

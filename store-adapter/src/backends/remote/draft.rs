@@ -1,4 +1,4 @@
-//! Plans a round: checks each command against the logs as the commands before it leave them.
+//! Plans a group commit. Each command is validated against the state after the earlier ones.
 
 use std::collections::BTreeMap;
 
@@ -12,26 +12,26 @@ use crate::record::batch::BatchHeader;
 use crate::store::registry::{Registered as _, Registry};
 use crate::store::{Bounds, Op, Piece, StoreError};
 
-/// A part takes rows until it has this many bytes, or spans this many offsets. A lookup by time
-/// scans a part, and compaction loads a whole one.
+/// A part grows until it has this many bytes, or spans this many offsets. A timestamp lookup scans
+/// one part, and compaction loads a whole part.
 pub(super) const PART_BYTES: u64 = 4 << 20;
 const PART_OFFSETS: i64 = 8192;
-/// What a command counts as besides its batches.
+/// The overhead charged for each command, in addition to its batches.
 const COMMAND_BYTES: usize = 256;
-/// A round takes commands until it has this many bytes, and so fewer than [`LOGS_PER_ROUND`].
+/// Bytes after which a commit takes no further command; keeps it below [`LOGS_PER_ROUND`] commands.
 pub(super) const ROUND_BYTES: usize = 8 << 20;
-/// Logs are numbered by the round that creates them.
+/// A new log's number is its commit's number times this, plus its index within that commit.
 const LOGS_PER_ROUND: i64 = 1 << 16;
 
-/// What compaction made of consecutive rows.
+/// The result of compacting consecutive rows.
 #[derive(Debug)]
 pub(super) struct Replace {
     pub(super) id: LogId,
     pub(super) number: i64,
     pub(super) epoch: LeaderEpoch,
-    /// The first offset that was read, and the last.
+    /// The first and last offsets that were read.
     pub(super) read: (i64, i64),
-    /// All that are left.
+    /// The rows that remain.
     pub(super) rows: Vec<Row>,
     pub(super) bytes_before: u64,
     pub(super) bytes_after: u64,
@@ -60,7 +60,7 @@ impl Command {
             }
     }
 
-    /// Whether it needs a round to itself.
+    /// Whether the command must be the only one in its group commit.
     pub(super) fn is_alone(&self) -> bool {
         matches!(self, Self::Delete(_) | Self::Replace(_))
     }
@@ -98,7 +98,7 @@ impl Change {
         }
     }
 
-    /// `committed` gives the last part of the log before this round.
+    /// Adds a row. `committed` returns the log's last part before this group commit.
     fn append(&mut self, row: Row, committed: impl FnOnce() -> Option<Piece>) {
         let has_room = |it: &Piece| {
             let is_small = it.bytes < PART_BYTES && it.last - it.base < PART_OFFSETS;
@@ -119,7 +119,7 @@ pub(super) struct Draft<'a> {
     claim: Claim,
     number: i64,
     changes: BTreeMap<LogId, Change>,
-    /// An acquisition tests the claim even if it changes nothing.
+    /// Set by an `Acquire`, which must verify the claim even if it changes nothing.
     is_test: bool,
 }
 
@@ -157,7 +157,7 @@ impl<'a> Draft<'a> {
             .or_insert_with(|| Change::of(head))
     }
 
-    /// Adds a command, or nothing of it.
+    /// Plans a command, or rejects it and changes nothing.
     pub(super) fn add(&mut self, command: Command) -> Result<(), StoreError> {
         match command {
             Command::Group(ops) => return self.group(&ops),
@@ -165,7 +165,7 @@ impl<'a> Draft<'a> {
             Command::Create(id, name) => {
                 let index = i64::try_from(self.changes.len()).unwrap_or(i64::MAX);
                 if index >= LOGS_PER_ROUND {
-                    return Err(StoreError::Unavailable("the round is full".to_owned()));
+                    return Err(StoreError::Unavailable("the commit is full".to_owned()));
                 }
                 if self.head(id).is_err() {
                     self.change(Head::new(self.number * LOGS_PER_ROUND + index, id, name));
@@ -225,7 +225,7 @@ impl<'a> Draft<'a> {
         Ok(())
     }
 
-    /// The parts that were read become one.
+    /// Plans a compaction step, and merges the parts that it read into one.
     fn replace(&mut self, replace: Replace) -> Result<(), StoreError> {
         let log = self
             .logs

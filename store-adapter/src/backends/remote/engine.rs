@@ -1,4 +1,4 @@
-//! What a server must do to serve as a store.
+//! The trait that a storage server implements to back a store, and the types of its methods.
 
 use std::fmt::Debug;
 use std::ops::RangeInclusive;
@@ -16,17 +16,17 @@ use crate::store::{Bounds, Piece, Requests, StoreError, StoreFuture};
 pub struct Claim {
     /// The shard.
     pub shard: ShardId,
-    /// A claim replaces any other unless that has a higher owner.
+    /// The owner epoch. A claim replaces the stored one unless that has a higher owner epoch.
     pub owner: OwnerEpoch,
-    /// Tells two claims of one owner apart.
+    /// Distinguishes two claims with the same owner epoch.
     pub token: Uuid,
 }
 
-/// The state of a log, apart from its batches.
+/// A log's metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Head {
-    /// Identifies the log within its shard, and is never used again.
+    /// Identifies the log within its shard. It is never reused.
     pub number: i64,
     /// Topic id and partition.
     pub id: LogId,
@@ -36,9 +36,9 @@ pub struct Head {
     pub epoch: Option<LeaderEpoch>,
     /// The leader epoch of its last batch.
     pub last_epoch: Option<LeaderEpoch>,
-    /// Its start and end.
+    /// The log start and end offsets.
     pub bounds: Bounds,
-    /// Whether it only waits for [`Engine::sweep`].
+    /// Whether the log is deleted, and waits for [`Engine::sweep`] to remove it.
     pub is_deleted: bool,
 }
 
@@ -61,8 +61,8 @@ impl Head {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Row {
-    /// The batch's offsets, including the gap that compaction left before it. The pieces of a log
-    /// therefore leave out no offset, and a lost row is noticed.
+    /// The batch's offsets, including any compaction gap before it. A log's pieces are therefore
+    /// contiguous, and a lost row is detected.
     pub piece: Piece,
     /// Time of the append, ms since the Unix epoch.
     pub append_ms: i64,
@@ -81,21 +81,21 @@ impl Row {
     }
 }
 
-/// What a round does to one log.
+/// The changes of one group commit to one log.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Change {
-    /// Inserted or replaced.
+    /// The log's new metadata, to insert or replace.
     pub head: Head,
-    /// If it is a compaction: the keys whose rows and parts are removed first.
+    /// For a compaction, the key range whose rows and parts are removed first.
     pub cleared: Option<RangeInclusive<i64>>,
-    /// Inserted, in order.
+    /// The rows to insert, in order.
     pub rows: Vec<Row>,
-    /// Summaries of consecutive rows, inserted or replaced. The key of a part is its `base`.
+    /// The *parts* to insert or replace. A part summarizes consecutive rows; its key is its `base`.
     pub parts: Vec<Piece>,
 }
 
-/// Rows of one log that are to be read.
+/// A range of one log's rows to read.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Span {
@@ -107,42 +107,42 @@ pub struct Span {
     pub keys: RangeInclusive<i64>,
     /// The engine may stop before the first row that does not fit into this many bytes.
     pub max_bytes: u64,
-    /// Whether that also holds for the very first row. Otherwise that one is always returned.
+    /// Whether `max_bytes` also applies to the first row. Otherwise that row is always returned.
     pub within: bool,
 }
 
-/// One atomic write to a shard. It may have no changes, and then only tests the claim.
+/// A group commit: one atomic write to a shard. If it has no changes, it only verifies the claim.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct Round {
-    /// The claim that it depends on.
+    /// The claim that must still be the stored one.
     pub claim: Claim,
-    /// One more than that of the shard's previous round. The first is 1.
+    /// Its sequence number within the shard, starting at 1.
     pub number: i64,
-    /// At most one for each log. A compaction is the only change of its round.
+    /// At most one change per log. A compaction is always the only change of its commit.
     pub changes: Vec<Change>,
 }
 
 /// The logs of a shard that are not deleted, each with its parts in order.
 pub type Logs = Vec<(Head, Vec<Piece>)>;
 
-/// A server that keeps rows. [`super::RemoteStore`] makes a store of it.
+/// A server that stores rows. [`super::RemoteStore`] builds a log store on top of it.
 ///
-/// The futures run on the async workers, so they must not block. One that takes too long is
-/// dropped. An error means that nothing was changed, except for `StoreError::Uncertain`.
+/// The futures run on the async workers, so they must not block. A future that times out is
+/// dropped. Any error except `StoreError::Uncertain` means that nothing was changed.
 pub trait Engine: Send + Sync + Debug + 'static {
-    /// Stores the claim durably, so that no round of an earlier one can be applied any more, and
-    /// returns the last round's number and the logs as of then. `Fenced` if the stored owner is
-    /// higher.
+    /// Stores the claim durably, so that no commit of an earlier claim can be applied any more.
+    /// Returns the number of the last commit and the logs as of that commit. Fails with `Fenced` if
+    /// the stored owner epoch is higher.
     fn claim(&self, claim: Claim) -> StoreFuture<'_, (i64, Logs)>;
 
-    /// Applies a round atomically and durably, if its claim is the stored one and its number is
-    /// the next. After `Uncertain`, the same round is sent again: if it was applied, return `Ok`
-    /// without applying it twice. `Fenced` for another claim, and `Corrupt` if the shard has gone
-    /// back to an earlier state.
+    /// Applies a group commit atomically and durably, if its claim is the stored one and its number
+    /// is the next. After `Uncertain`, the same commit is retried: if it was applied, return `Ok`
+    /// without applying it twice. Fails with `Fenced` if another claim is stored, and with
+    /// `Corrupt` if the shard was rolled back to an earlier state.
     fn commit<'a>(&'a self, round: &'a Round) -> StoreFuture<'a, ()>;
 
-    /// The rows of a span, in order and as of one moment.
+    /// Reads the rows of a span, in order and from one snapshot.
     fn fetch(&self, span: Span) -> StoreFuture<'_, Vec<Row>>;
 
     /// Removes some deleted logs, and some rows and parts that end before the start of their log.
@@ -155,13 +155,13 @@ pub trait Engine: Send + Sync + Debug + 'static {
         Box::pin(std::future::ready(Ok(())))
     }
 
-    /// As [`Engine::fetch`], without the batches.
+    /// Like [`Engine::fetch`], but without the bytes of the batches.
     fn locate(&self, span: Span) -> StoreFuture<'_, Vec<Piece>> {
         let rows = self.fetch(span);
         Box::pin(async move { Ok(rows.await?.iter().map(|row| row.piece).collect()) })
     }
 
-    /// Every shard of this cluster, to be read without a claim. Changes nothing.
+    /// Loads every shard of this cluster for reading without a claim. Changes nothing.
     fn inspect<'a>(&'a self, cluster_id: &'a str) -> StoreFuture<'a, Vec<(ShardId, Logs)>> {
         let _ = cluster_id;
         Box::pin(std::future::ready(Err(StoreError::Unsupported(
@@ -169,7 +169,7 @@ pub trait Engine: Send + Sync + Debug + 'static {
         ))))
     }
 
-    /// The number of the last round of a shard that [`Engine::inspect`] has returned.
+    /// The number of the last commit of a shard that [`Engine::inspect`] has returned.
     fn last_round(&self, shard: ShardId) -> StoreFuture<'_, i64> {
         let _ = shard;
         Box::pin(std::future::ready(Err(StoreError::Unsupported(
@@ -182,25 +182,25 @@ pub trait Engine: Send + Sync + Debug + 'static {
         let _ = claim;
     }
 
-    /// Whether it gives each of its requests a time limit. Then only reads have one as a whole, and
-    /// the other calls may take as long as a shard needs.
+    /// Whether the engine applies a timeout to each of its requests. If so, only reads get an
+    /// overall timeout, and the other calls may take as long as a shard needs.
     fn limits_requests(&self) -> bool {
         false
     }
 
-    /// Whether an error of [`Engine::attach`] or [`Engine::claim`] may pass by itself, unlike wrong
-    /// credentials. During startup the call is then repeated, with the same arguments.
+    /// Whether an error of [`Engine::attach`] or [`Engine::claim`] is retriable, unlike wrong
+    /// credentials. During startup the call is then retried with the same arguments.
     fn is_transient(&self, error: &StoreError) -> bool {
         let _ = error;
         false
     }
 
-    /// The least time between two rounds of a shard, unless the second is full.
+    /// The minimum time between two group commits of a shard, unless the second is full.
     fn interval(&self) -> Duration {
         Duration::ZERO
     }
 
-    /// The requests that it has sent, if it counts them itself. Otherwise calls are counted.
+    /// The engine's own request metrics, if it has any. Otherwise the store counts its calls.
     fn requests(&self) -> Option<&Requests> {
         None
     }

@@ -1,4 +1,4 @@
-//! Whether the store on a server is the one that belongs to a data directory.
+//! Checks that the store on a server belongs to this data directory.
 
 use std::fmt::Display;
 
@@ -10,7 +10,7 @@ pub(crate) fn not_found(store: &dyn Display) -> StoreError {
     ))
 }
 
-/// Each pair is what the store has, and what it must have.
+/// Checks the format version and the cluster ID. Each pair is the stored and the expected value.
 pub(crate) fn check_identity(
     store: &dyn Display,
     (format, known): (i32, i32),

@@ -1,4 +1,4 @@
-//! What memory holds of a log. All of it is committed.
+//! The in-memory state of a log, which holds only committed data.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -13,15 +13,15 @@ use crate::ids::{LogId, ShardId};
 use crate::store::registry::Registered;
 use crate::store::{Bounds, LogInfo, Piece, Size, StoreError};
 
-/// The newest batches of all logs that are kept for readers at the end of a log.
+/// The size of the cache of recent batches, which all logs share. It serves reads near the log end.
 const CACHE_BYTES_MAX: u64 = 64 << 20;
-/// What a cached row takes besides its batch.
+/// The memory that a cached row uses in addition to its batch.
 const ROW_OVERHEAD: u64 = 160;
 
 #[derive(Debug)]
 struct State {
     head: Head,
-    /// They cover the log. The first may begin before its start.
+    /// The parts that cover the log. The first may begin before the log start offset.
     parts: VecDeque<Piece>,
     /// The last rows of the log.
     recent: VecDeque<Row>,
@@ -93,11 +93,11 @@ impl Log {
         }
     }
 
-    /// A span from `from` on with about `max_bytes`, or `None` at the end of the log. It ends with
-    /// a part, so that the engine scans a bounded range, and only committed rows.
+    /// A span of about `max_bytes` that starts at `from`, or `None` at the log end offset. It ends
+    /// at a part boundary, so that the engine scans a bounded range of committed rows only.
     pub(super) fn span_from(&self, from: i64, max_bytes: u64) -> Option<Span> {
         let parts = self.parts(from, |_, _| false);
-        // The first part may lie mostly before `from`.
+        // Most of the first part may be before `from`.
         let enough = max_bytes.saturating_add(parts.first()?.bytes);
         let last = self.parts(from, |taken, _| taken < enough).last()?.last;
         Some(self.span(from..=last, max_bytes))
@@ -120,8 +120,8 @@ impl Log {
         }
     }
 
-    /// The part that holds `from`, and the following ones while `more` holds. It is given the bytes
-    /// of those that are taken, and the next part.
+    /// The part that contains `from`, and the following parts while `more` returns `true`. `more`
+    /// receives the bytes taken so far and the next part.
     pub(super) fn parts(&self, from: i64, more: impl Fn(u64, &Piece) -> bool) -> Vec<Piece> {
         let (parts, mut bytes) = (&self.state.lock().parts, 0);
         let rest = parts.range(parts.partition_point(|it| it.last < from)..);
@@ -133,7 +133,7 @@ impl Log {
         taken.copied().collect()
     }
 
-    /// The first part from `from` on that may reach a timestamp.
+    /// The first part from `from` on whose maximum timestamp is at least `timestamp_ms`.
     pub(super) fn part_reaching(&self, from: i64, timestamp_ms: i64) -> Option<Piece> {
         let parts = &self.state.lock().parts;
         let mut rest = parts.range(parts.partition_point(|it| it.last < from)..);
@@ -150,7 +150,8 @@ impl Log {
         }
     }
 
-    /// Cached rows from the one that holds `from`: one more than fit into `max_bytes`.
+    /// Cached rows from the one containing `from`, up to the first that exceeds `max_bytes` in
+    /// total.
     pub(super) fn recent(&self, from: i64, max_bytes: u64) -> Option<Vec<Row>> {
         let (recent, mut bytes) = (&self.state.lock().recent, 0);
         recent.front().filter(|first| first.piece.base <= from)?;
@@ -163,7 +164,7 @@ impl Log {
         Some(taken.cloned().collect())
     }
 
-    /// Takes over a change that was committed.
+    /// Applies a committed change.
     pub(super) fn apply(self: &Arc<Self>, change: &Change, cache: &Cache) {
         let mut guard = self.state.lock();
         let (state, bounds) = (&mut *guard, change.head.bounds);
@@ -213,7 +214,7 @@ impl Log {
 #[derive(Debug, Default)]
 pub(super) struct Cache(Mutex<(u64, VecDeque<Cached>)>);
 
-/// A log, the key of the last row that a round added to it, and the bytes of those rows.
+/// A log, the key of the last row that a commit appended to it, and the bytes of the commit's rows.
 type Cached = (Weak<Log>, i64, u64);
 
 impl Cache {

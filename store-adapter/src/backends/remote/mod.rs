@@ -2,8 +2,9 @@
 //! validation, group commit, retries, caching and compaction. `examples/engine.rs` shows how to
 //! write an engine and test it.
 //!
-//! Each open shard has a writer with one numbered round in flight (`writer`), which is planned by
-//! pure code (`draft`). Memory holds each log's bounds and parts, and its newest batches (`log`).
+//! Each open shard has a `writer` task with at most one numbered group commit ([`Round`]) in
+//! flight, which pure code plans. Memory holds each log's bounds, its newest batches, and its
+//! *parts*: summaries of consecutive rows (`log`).
 
 mod calls;
 mod counts;
@@ -52,7 +53,7 @@ pub struct RemoteStore {
     failures: Mutex<BTreeMap<ShardId, StoreError>>,
     /// Held while a shard is opened or closed.
     opening: Mutex<BTreeMap<ShardId, Arc<tokio::sync::Mutex<()>>>>,
-    /// Held during a rewrite, so that nothing else changes the rows that it has read.
+    /// Held during a compaction, so that no other compaction changes the rows that it has read.
     sifting: tokio::sync::Mutex<()>,
 }
 
@@ -69,14 +70,14 @@ impl RemoteStore {
     }
 
     /// Also counts the commits on the brokers' volume. A shard then fails to open if the store or
-    /// the volume has gone back in time.
+    /// the volume was rolled back.
     pub fn counted_on(self, volume: Arc<dyn Volume>) -> Self {
         (self.core.counts).get_or_init(|| Counts::new(self.core.env.clone(), volume));
         self
     }
 
-    /// Makes every log readable without a claim, as it is now, and returns them by shard. For tools
-    /// that inspect a store: no shard may be opened afterwards.
+    /// Makes the current state of every log readable without a claim, and returns the logs by
+    /// shard. For tools that inspect a store: no shard may be opened afterwards.
     pub async fn inspect(&self, cluster_id: &str) -> Result<Vec<(ShardId, Logs)>, StoreError> {
         let shards = self.core.inspect(cluster_id.to_owned()).await?;
         for (id, logs) in &shards {
@@ -95,8 +96,8 @@ impl RemoteStore {
     }
 
     /// The shards whose commits disagree with their count on `volume`, each with the reason.
-    /// `stored` are those that [`Self::inspect`] has returned. No broker may run. Awaited in an I/O
-    /// task only.
+    /// `stored` lists the shards that [`Self::inspect`] returned. No broker may be running. Await
+    /// it only in an I/O task.
     pub async fn disagreements(
         &self,
         volume: &Arc<dyn Volume>,
@@ -129,7 +130,7 @@ impl RemoteStore {
 
     async fn open(&self, id: ShardId, owner: OwnerEpoch) -> Result<(), StoreError> {
         let _turn = self.turn(id).await;
-        // A shard recovers from an outage by itself, under its claim.
+        // An open shard recovers from an outage by itself, and keeps its claim.
         if let Some(shard) = self.shard(id).ok().filter(|it| it.claim.owner >= owner) {
             let is_current = shard.claim.owner == owner;
             return if is_current {
@@ -150,7 +151,7 @@ impl RemoteStore {
         Ok(())
     }
 
-    /// Claims a shard, and checks its count of commits.
+    /// Claims a shard. Fails if its commit count on the volume disagrees with the store (`INV-S7`).
     async fn claim(&self, claim: Claim) -> Result<(i64, Logs), StoreError> {
         let mut claimed = self.core.claim(claim).await;
         let mut cause = None;
@@ -182,7 +183,7 @@ impl RemoteStore {
             self.core.logs.remove_shard(id);
             self.core.engine.release(shard.claim);
             if let Some(counts) = self.core.counts.get() {
-                // A failure leaves the wider limit of a crash.
+                // On failure, the count keeps the wider limit that a crash would leave.
                 counts.record(id, None).await.unwrap_or_default();
             }
         }
@@ -197,7 +198,7 @@ impl RemoteStore {
         };
         for other in shards {
             if !Arc::ptr_eq(&shard, &other?) {
-                return Err(StoreError::Unsupported("a group that spans shards"));
+                return Err(StoreError::Unsupported("an atomic write across shards"));
             }
         }
         Ok(shard.send(Command::Group(ops)))

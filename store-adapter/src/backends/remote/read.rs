@@ -7,11 +7,11 @@ use crate::record::batch::{Batch, BatchHeader};
 use crate::store::registry::Registered as _;
 use crate::store::{Piece, StoreError, StoredBatch, Wanted};
 
-/// The most that one read returns, apart from its first batch.
+/// Maximum bytes that one read returns, unless its first batch is larger.
 const READ_BYTES_MAX: usize = 16 << 20;
 
-/// Checks that pieces cover a log from `from` on without a hole. A hole means that a trim has
-/// overtaken the read, possibly by a newer owner, or that the server has lost rows.
+/// Checks that pieces cover a log contiguously from `from` on. A gap means that the log was trimmed
+/// concurrently, possibly by a newer owner, or that the server has lost rows.
 fn check_cover(
     log: &Log,
     from: i64,
@@ -72,7 +72,7 @@ impl Core {
         check_cover(log, from, pieces.iter().copied()).map(|()| pieces)
     }
 
-    /// Empty if no row ends in the span, or none fits.
+    /// Fetches a span's rows. Empty if no row ends in the span, or none fits the size limit.
     pub(super) async fn rows(&self, log: &Log, span: Span) -> Result<Vec<Row>, StoreError> {
         let from = *span.keys.start();
         let rows = self.fetch(span).await?;
@@ -89,7 +89,7 @@ impl Core {
         (max_bytes, within): (u64, bool),
     ) -> Result<Vec<Row>, StoreError> {
         let mut tried = None;
-        // Compaction may remove every row of a span, and then joins its parts with later ones.
+        // Compaction may remove every row of a span, and then merges its parts with later ones.
         while let Some(span) = log.span_from(from, max_bytes)
             && tried.replace(span.keys.clone()).as_ref() != Some(&span.keys)
         {
@@ -171,14 +171,14 @@ impl Core {
             {
                 Ok(Ok(batch)) => return Ok(Some(batch)),
                 Ok(Err(next)) => from = next,
-                // A trim has overtaken the search.
+                // The log was trimmed concurrently; retry.
                 Err(StoreError::OutOfRange { .. }) => {}
                 Err(error) => return Err(error),
             }
         }
     }
 
-    /// The first of these rows that reaches a timestamp, or else the offset after them.
+    /// The span's first batch with a timestamp of at least `timestamp_ms`, or else the next offset.
     async fn find_in(
         &self,
         log: &Log,

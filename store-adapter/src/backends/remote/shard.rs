@@ -1,4 +1,4 @@
-//! An open shard as callers see it: its queue and its condition.
+//! The state that a shard's writer shares with callers: its queue and its health.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::draft::Command;
 use crate::ids::ShardId;
 use crate::store::{Commit, StoreError};
 
-/// Bytes that may wait for the writer. The broker's budget for requests is the tighter bound.
+/// Limit on the bytes queued for the writer. The broker's request memory budget is tighter.
 const QUEUE_BYTES_MAX: usize = 512 << 20;
 
 pub(super) fn not_open(shard: ShardId) -> StoreError {
@@ -27,21 +27,21 @@ pub(super) struct Reply {
 
 impl Reply {
     pub(super) fn send(self, outcome: Result<(), StoreError>) {
-        // The caller need not wait.
+        // The caller may have stopped waiting.
         self.to.send(outcome).unwrap_or_default();
     }
 }
 
 pub(super) type Queued = (Command, Reply);
 
-/// Signs that the server is down or rejects writes. A sweep may succeed without a request, so it
-/// clears only its own.
+/// Signs that the server is down or rejects writes. A sweep may succeed without sending a request,
+/// so it clears only its own error.
 #[derive(Debug, Default)]
 pub(super) struct Trouble {
     pub(super) sweep: Option<StoreError>,
     /// Why the server rejected a commit, until it accepts a comparable one.
     pub(super) rejection: Option<StoreError>,
-    /// A commit has had no outcome for too long.
+    /// Whether the commit in flight has timed out without an outcome.
     pub(super) is_overdue: bool,
 }
 
@@ -55,7 +55,7 @@ impl Trouble {
 #[derive(Debug)]
 pub(super) struct Shard {
     pub(super) claim: Claim,
-    /// The writer's queue, or why the shard serves nothing any more.
+    /// The writer's queue, or the reason why the shard is closed.
     queue: Mutex<Result<mpsc::UnboundedSender<Queued>, StoreError>>,
     room: Arc<Semaphore>,
     grown: Notify,
@@ -89,7 +89,7 @@ impl Shard {
         self.trouble.lock().rejection.is_some()
     }
 
-    /// Notes whether the server works, and logs when that changes.
+    /// Updates the shard's health, and logs when the server fails or recovers.
     pub(super) fn note(&self, change: impl FnOnce(&mut Trouble)) {
         let (shard, mut trouble) = (self.claim.shard.0, self.trouble.lock());
         let (before, was_rejected) = (trouble.error().is_some(), trouble.rejection.is_some());
@@ -116,7 +116,8 @@ impl Shard {
         let (to, commit) = Commit::pair();
         let reply = Reply { to, _room: room };
         match &*self.queue.lock() {
-            // A writer that has gone drops the reply, which reads as an unknown outcome.
+            // If the writer has ended, the reply is dropped, and the caller sees an unknown
+            // outcome.
             Ok(queue) => drop(queue.send((command, reply))),
             Err(error) => reply.send(Err(error.clone())),
         }
@@ -130,7 +131,7 @@ impl Shard {
         }
     }
 
-    /// Rejects all further calls. What is queued stays queued.
+    /// Rejects all further calls. Commands that are already queued stay queued.
     pub(super) fn end(&self, why: StoreError) {
         *self.queue.lock() = Err(why);
     }

@@ -1,5 +1,5 @@
-//! Compaction: a few parts at a time pass the filter, and one round replaces their rows.
-//! The last row of each step stays, without records if none is left, so that no offset is left out.
+//! Log compaction. Each step filters a few parts, and replaces their rows in one group commit. The
+//! last row of a step always stays, as an empty batch if necessary, so every offset is covered.
 
 use tokio::sync::oneshot;
 
@@ -11,7 +11,7 @@ use crate::record::rebuild::filler;
 use crate::runtime::Pace;
 use crate::store::{Left, Rewrite, Rewritten, StoreError};
 
-/// What becomes of consecutive rows, which are not empty.
+/// Applies the compaction filter to a non-empty run of consecutive rows.
 fn sift(rewrite: &Rewrite, number: i64, from: i64, rows: &[Row]) -> Result<Replace, StoreError> {
     let last = rows.last().map_or(from, |it| it.piece.last);
     let mut base = rows.first().map_or(from, |it| it.piece.base);
@@ -46,7 +46,7 @@ fn sift(rewrite: &Rewrite, number: i64, from: i64, rows: &[Row]) -> Result<Repla
 }
 
 impl Core {
-    /// See [`crate::store::LogStore::rewrite`]. It ends at a corrupt batch.
+    /// See [`crate::store::LogStore::rewrite`]. Compaction stops at a corrupt batch.
     pub(super) async fn rewrite(&self, rewrite: &Rewrite) -> Result<Rewritten, StoreError> {
         let log = self.log(rewrite.log)?;
         if log.head().epoch != Some(rewrite.epoch) {
@@ -58,7 +58,7 @@ impl Core {
             done.upto = done.upto.max(log.bounds().start);
             match self.step(&log, rewrite, &mut done).await {
                 Ok(Some(bytes)) => pace.after(bytes).await,
-                // A trim has overtaken the step.
+                // The log was trimmed concurrently; retry.
                 Err(StoreError::OutOfRange { .. }) => {}
                 Err(error) if done.bytes_before == 0 => return Err(error),
                 Ok(None) | Err(_) => return Ok(done),
@@ -66,7 +66,7 @@ impl Core {
         }
     }
 
-    /// Returns the bytes that were moved, or `None` at the end.
+    /// Compacts the next few parts. Returns the bytes read and written, or `None` when done.
     async fn step(
         &self,
         log: &Log,
@@ -74,7 +74,7 @@ impl Core {
         done: &mut Rewritten,
     ) -> Result<Option<u64>, StoreError> {
         let (from, end) = (done.upto, log.bounds().end);
-        // The log's last batch stays as it is.
+        // The log's last batch is never changed.
         let limit = rewrite.upto.min(end - 1) - 1;
         let parts = log.parts(from, |bytes, next| bytes + next.bytes <= PART_BYTES);
         let last = parts.last().map_or(limit, |it| it.last.min(limit));
@@ -93,7 +93,7 @@ impl Core {
             done.upto = from.max(rewrite.upto.min(end));
             return Ok(None);
         }
-        // The filter decompresses batches.
+        // The filter decompresses batches, so it must not run on an async worker.
         let ((reply, sifted), asked, number) = (oneshot::channel(), rewrite.clone(), log.number);
         let work = async move {
             let sifted = sift(&asked, number, from, &rows);

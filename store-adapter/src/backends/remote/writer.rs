@@ -1,10 +1,11 @@
 //! The tasks of an open shard: the writer, and the sweeper that frees space.
 //!
-//! A round whose outcome is unknown is sent again, unchanged, until it is decided. A read could not
-//! prove that it failed, because the request may still arrive. No other round is sent meanwhile.
+//! A group commit with an unknown outcome is retried unchanged until its outcome is known, and no
+//! other commit is sent meanwhile. A read could not prove that it failed, because the request may
+//! still arrive.
 //!
-//! A rejected round takes the shard out of readiness, after which clients may stop writing. The
-//! writer therefore sends probes until the server accepts one.
+//! A rejected commit makes the shard unready, after which clients may stop writing. The writer
+//! therefore sends probe commits until the server accepts one.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -21,13 +22,13 @@ use super::{Claim, Head, Logs, Round, Row};
 use crate::ids::LogId;
 use crate::store::StoreError;
 
-/// How long callers wait for a round before they learn that its outcome is unknown.
+/// How long callers wait for a commit before they get `Uncertain`.
 const PATIENCE: Duration = Duration::from_secs(10);
 const RESEND_MIN: Duration = Duration::from_millis(20);
 const RESEND_MAX: Duration = Duration::from_secs(1);
-/// Between sweeps that find nothing. They also notice an outage while nothing is written.
+/// The interval between sweeps that find nothing. Sweeps also detect an outage on an idle shard.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
-/// Between checks whether a probe is needed.
+/// How often the writer checks whether a probe is needed.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// The log that a probe creates and deletes. No topic has this id.
 const SCRATCH: LogId = LogId {
@@ -76,7 +77,7 @@ async fn sweep(core: Arc<Core>, shard: Arc<Shard>) {
     shard.ended.run_until_cancelled(sweeping).await;
 }
 
-/// Of all shards of this broker.
+/// The number of failed commits across all of this broker's shards.
 fn failed_commits(core: &Core) -> u64 {
     let totals = core.calls.totals();
     totals.get("commit").map_or(0, |it| it.failures)
@@ -86,7 +87,7 @@ fn rows(round: &Round) -> impl Iterator<Item = &Row> {
     round.changes.iter().flat_map(|it| &it.rows)
 }
 
-/// Sends a round until its outcome is known, or can no longer be learned.
+/// Retries a commit until its outcome is known, or can no longer be determined.
 async fn decide(core: &Core, shard: &Shard, round: &Arc<Round>) -> Result<(), StoreError> {
     let (mut is_unclear, mut pause) = (false, RESEND_MIN);
     loop {
@@ -100,7 +101,7 @@ async fn decide(core: &Core, shard: &Shard, round: &Arc<Round>) -> Result<(), St
             }
             Err(error) => {
                 shard.note(|it| it.rejection = Some(error.clone()));
-                // The failure of this attempt says nothing about an earlier one.
+                // An earlier attempt may still be applied, even though this one failed.
                 if !is_unclear {
                     return Err(error);
                 }
@@ -121,11 +122,11 @@ struct Writer {
     core: Arc<Core>,
     shard: Arc<Shard>,
     queue: mpsc::UnboundedReceiver<Queued>,
-    /// Taken from the queue, but left for the next round.
+    /// A command taken from the queue that must wait for the next commit.
     next: Option<Queued>,
-    /// The number of the last committed round.
+    /// The number of the last successful commit.
     round: i64,
-    /// The largest batch of the last rejected round that had any.
+    /// The largest batch of the last rejected commit that had batches. Probes write it.
     sample: Option<Row>,
     /// [`failed_commits`] at the last check, and whether this shard has committed since.
     failures: u64,
@@ -175,17 +176,18 @@ impl Writer {
         }
     }
 
-    /// An idle shard also probes after another's commit has failed, because they share the server.
+    /// An idle shard also probes after another shard's commit fails, because they share the server.
     fn needs_probe(&mut self) -> bool {
         let before = std::mem::replace(&mut self.failures, failed_commits(&self.core));
         let is_idle = !std::mem::take(&mut self.has_committed);
         let is_doubted = self.shard.is_rejected() || (is_idle && self.failures > before);
-        // A closed shard may have left a round undecided, whose number must not be used again.
+        // A closed shard may have a commit with an unknown outcome, whose number must not be
+        // reused.
         is_doubted && !self.queue.is_closed()
     }
 
-    /// A round that writes the sample to a log that is already deleted, for a sweep to remove. An
-    /// empty round would prove too little: it succeeds on a full disk.
+    /// A commit that writes `sample` to an already deleted log, for a sweep to remove. An empty
+    /// commit would prove too little: it succeeds on a full disk.
     fn probe(&self) -> Option<Round> {
         let mut draft = Draft::new(&self.core.logs, self.shard.claim, self.round + 1);
         draft.add(Command::Create(SCRATCH, String::new())).ok()?;
@@ -200,7 +202,7 @@ impl Writer {
         Some(round)
     }
 
-    /// Lets commands gather until the next round is due or full.
+    /// Lets commands accumulate until the next commit is due or full.
     async fn linger(&self, due: Duration) {
         let clock = &self.core.env.clock;
         if let Some(rest) = due
@@ -229,7 +231,7 @@ impl Writer {
         }
     }
 
-    /// The next round, and the replies of the commands that it carries out.
+    /// Plans the next group commit, and returns it with the replies of its commands.
     fn plan(&mut self, first: Queued) -> (Option<Round>, Vec<Reply>) {
         let mut draft = Draft::new(&self.core.logs, self.shard.claim, self.round + 1);
         let (mut replies, mut bytes, mut next) = (Vec::new(), 0, Some(first));
@@ -268,7 +270,7 @@ impl Writer {
         let outcome = tokio::select! {
             biased;
             outcome = &mut decided => outcome,
-            // The shard was closed. The claim of its next owner decides the round.
+            // The shard was closed. The next owner's claim determines the commit's outcome.
             () = stall => return unknown,
         };
         self.shard.note(|it| it.is_overdue = false);

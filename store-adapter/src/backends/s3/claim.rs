@@ -1,8 +1,9 @@
 //! Loads a shard, and takes it over.
 //!
-//! Each claim and round creates the object with the next sequence number, so a claim blocks the
-//! previous owner's next round. A deleted name could be created again, which two rules make safe:
-//! claims are never deleted, and a claim counts only if no newer checkpoint has appeared by then.
+//! Each claim and group commit creates the object with the next sequence number, so a claim blocks
+//! the previous owner's next commit. A deleted name could be created again. Two rules make that
+//! safe: claims are never deleted, and a claim is valid only if no newer checkpoint exists after
+//! it.
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
@@ -14,13 +15,13 @@ use crate::remote::Claim;
 use crate::store::StoreError;
 
 impl Dir {
-    /// The state of the shard, after `claim` if there is one.
+    /// Loads the shard's state, and stores `claim` if there is one.
     pub(super) async fn load(&self, claim: Option<Claim>) -> Result<State, StoreError> {
         let newest = async || Ok(self.list(CHECKPOINT, None).await?.into_iter().max());
         let mut checkpoint = newest().await?;
         loop {
             let outcome = self.load_from(checkpoint, claim).await;
-            // The owner that wrote a newer checkpoint may have deleted what was read, or needed.
+            // The owner that wrote a newer checkpoint may have deleted objects that this load used.
             let newer = newest().await?;
             if std::mem::replace(&mut checkpoint, newer) == newer {
                 return outcome;
@@ -35,7 +36,7 @@ impl Dir {
 
     fn replay(&self, state: &mut State, index: Index) -> Result<(), StoreError> {
         let path = self.path(LOG, Id(state.sequence + 1, 0));
-        let astray = || corrupt(path, "it does not follow the previous round");
+        let astray = || corrupt(path, "it does not follow the previous commit");
         state.apply(index).then_some(()).ok_or_else(astray)
     }
 

@@ -8,7 +8,7 @@ use object_store::path::Path;
 use object_store::{ClientConfigKey, RetryConfig};
 use percent_encoding::percent_decode_str;
 
-/// How an S3 store is reached. `Display` and `Debug` leave out the credentials.
+/// The connection settings of an S3 store. `Display` and `Debug` omit the credentials.
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct S3Config {
@@ -91,10 +91,11 @@ fn check_sendable(builder: &AmazonS3Builder, endpoint: Option<&str>) -> Result<(
 }
 
 impl S3Config {
-    /// Parses `s3://BUCKET/PREFIX?NAME=VALUE&...`. `variables` is the environment, of which the
-    /// `AWS_*` variables count.
+    /// Parses `s3://BUCKET/PREFIX?NAME=VALUE&...`. `variables` is the environment, of which only
+    /// the `AWS_*` variables are used.
     ///
-    /// The error completes "a URL for which", and repeats no value.
+    /// The error message completes the phrase "a URL for which", and contains no value from the
+    /// URL.
     pub fn parse(
         url: &str,
         variables: impl IntoIterator<Item = (String, String)>,
@@ -108,7 +109,7 @@ impl S3Config {
             return Err(malformed.into());
         }
         let prefix = Path::from_url_path(prefix).map_err(|_| malformed)?;
-        // `resend` limits and retries requests. The library's 30 s are too few for a checkpoint.
+        // `Sender` handles timeouts and retries. The library's 30 s are too short for a checkpoint.
         let mut builder =
             AmazonS3Builder::new().with_config(Key::Client(ClientConfigKey::Timeout), "1h");
         for (name, value) in variables {
@@ -151,7 +152,7 @@ impl S3Config {
         };
         let builder = builder.with_bucket_name(bucket).with_retry(retry);
         let mut builder = builder.with_conditional_put(S3ConditionalPut::ETagMatch);
-        // Without TLS, a host needs no CA certificates. Other credentials may come over TLS.
+        // Without TLS, no CA certificates are needed, unless credentials are fetched over TLS.
         let is_plain = endpoint
             .as_ref()
             .is_some_and(|it| it.starts_with("http://"));

@@ -17,11 +17,11 @@ use crate::store::StoreError;
 /// Objects are read and cached in aligned blocks, so that small runs share a request.
 const BLOCK_BYTES: u64 = 1 << 20;
 const CACHE_BYTES: u64 = 128 << 20;
-/// Most indexes fit into this much.
+/// The size of the first read of an index. Most indexes are smaller.
 const INDEX_BYTES: usize = 64 << 10;
-/// A larger index is encoded and decoded on a thread of its own.
+/// An index larger than this is encoded and decoded on a separate thread.
 const INLINE_BYTES: usize = 1 << 20;
-/// Requests that one read, replay, copy or deletion has in flight.
+/// Maximum number of requests that one read, replay, copy or deletion has in flight.
 pub(super) const CONCURRENCY: usize = 16;
 
 pub(super) const LOG: &str = "log";
@@ -62,7 +62,7 @@ impl Dir {
         format!("{}/{}", self.dir(kind), id.name())
     }
 
-    /// Of a round or a segment.
+    /// The path of a group commit's object or of a segment.
     pub(super) fn data_path(&self, id: Id) -> String {
         self.path(if id.is_round() { LOG } else { SEGMENT }, id)
     }
@@ -124,13 +124,13 @@ impl Dir {
         outcome.await.map_err(failed)
     }
 
-    /// The sequence number of the last claim or round, which is at least `known`.
+    /// The sequence number of the last claim or commit, which is at least `known`.
     pub(super) async fn last_sequence(&self, known: u64) -> Result<u64, StoreError> {
         let later = self.list(LOG, Some(Id(known, 0))).await?;
         Ok(later.iter().map(|id| id.0).fold(known, u64::max))
     }
 
-    /// `None` if there is no such object.
+    /// Reads an object's index; `None` if there is no such object.
     pub(super) async fn index(&self, kind: &str, id: Id) -> Result<Option<Index>, StoreError> {
         let get = |len: usize| {
             self.objects

@@ -9,10 +9,10 @@ use crate::remote::{Head, Row};
 use crate::store::{Bounds, Piece};
 
 pub(super) const FORMAT: i32 = 1;
-/// A run takes rows while they fit into this many bytes.
+/// Maximum size of a run, unless its first row is larger.
 const RUN_BYTES: usize = 1 << 20;
 const ROW_HEADER_LEN: usize = 40;
-/// The length and the checksum of the JSON before it.
+/// The size of the trailer, which holds the length and the checksum of the JSON index before it.
 pub(super) const TRAILER_LEN: usize = 8;
 
 /// `format.json`.
@@ -24,8 +24,8 @@ pub(super) struct Identity {
     pub(super) cluster_id: String,
 }
 
-/// An object of a shard: a sequence number, and 0 for the claim or round that has it. Segments and
-/// checkpoints have the sequence number at which they were begun, and a counter from 1.
+/// Identifies an object of a shard. A claim or group commit has its sequence number and 0. A
+/// segment or checkpoint has the sequence number at which it was begun, and a counter from 1.
 #[derive(
     Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -52,10 +52,10 @@ impl Id {
 /// Consecutive rows of a log within an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 pub(super) struct Run {
-    /// Only its rows with keys from `first` to `last` count.
+    /// Only the rows with keys from `first` to `last` are live.
     pub(super) first: i64,
     pub(super) last: i64,
-    /// Of its batches, or 0 once compaction has replaced some of them.
+    /// The total size of its batches, or 0 once compaction has replaced some of them.
     pub(super) bytes: u64,
     pub(super) object: Id,
     pub(super) at: u64,
@@ -63,7 +63,7 @@ pub(super) struct Run {
     pub(super) crc: u32,
 }
 
-/// As an array, because a checkpoint has many.
+/// A run is serialized as an array to save space, because a checkpoint has many.
 impl Serialize for Run {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         (
@@ -112,7 +112,7 @@ pub(super) fn write_runs(object: Id, data: &mut Vec<u8>, mut rows: &[Row]) -> Ve
     runs
 }
 
-/// Room for these rows and a small index.
+/// A buffer with capacity for these rows and a small index.
 pub(super) fn buffer_for<'a>(rows: impl Iterator<Item = &'a Row>) -> Vec<u8> {
     Vec::with_capacity(
         rows.map(|row| ROW_HEADER_LEN + row.bytes.len())
@@ -121,7 +121,7 @@ pub(super) fn buffer_for<'a>(rows: impl Iterator<Item = &'a Row>) -> Vec<u8> {
     )
 }
 
-/// The rows that count, or `None` if the bytes are corrupt.
+/// Decodes the run's live rows; `None` if the bytes are corrupt.
 pub(super) fn read_run(run: &Run, mut data: Bytes) -> Option<Vec<Row>> {
     if crc32c::crc32c(&data) != run.crc {
         return None;
@@ -157,7 +157,7 @@ impl From<&Piece> for Part {
     }
 }
 
-/// A log in a checkpoint, or its change in a round.
+/// A log in a checkpoint, or its change in a group commit.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Log {
@@ -211,7 +211,7 @@ impl Log {
     }
 }
 
-/// Who writes a shard, and the number of its last round.
+/// A shard's current claim, and the number of its last group commit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Position {
     pub(super) owner: (u32, u64),
@@ -219,7 +219,7 @@ pub(super) struct Position {
     pub(super) round: i64,
 }
 
-/// The index of a claim, a round or a checkpoint. A claim has a new token and no logs.
+/// The index of a claim, a group commit or a checkpoint. A claim has a new token and no logs.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Index {
     pub(super) position: Position,
@@ -233,10 +233,10 @@ pub(super) struct Index {
 }
 
 impl Index {
-    /// The object that has this index after `data`.
+    /// Appends this index to `data`, and returns the complete object.
     pub(super) fn write(&self, mut data: Vec<u8>) -> Bytes {
         let at = data.len();
-        // Neither a vector nor these types can fail.
+        // Serializing these types into a vector cannot fail.
         serde_json::to_writer(&mut data, self).unwrap_or_default();
         let crc = crc32c::crc32c(&data[at..]);
         data.put_u32(u32::try_from(data.len() - at).unwrap_or(u32::MAX));
@@ -244,13 +244,13 @@ impl Index {
         data.into()
     }
 
-    /// How much of the end of an object its index takes.
+    /// The length of the index, including its trailer, given the last bytes of an object.
     pub(super) fn len_in(end: &[u8]) -> Option<usize> {
         let mut trailer = &end.last_chunk::<TRAILER_LEN>()?[..];
         Some(trailer.get_u32() as usize + TRAILER_LEN)
     }
 
-    /// `None` if it is corrupt.
+    /// Decodes the index from the last bytes of an object; `None` if it is corrupt.
     pub(super) fn read(end: &[u8]) -> Option<Self> {
         let json = end.get(end.len().checked_sub(Self::len_in(end)?)?..end.len() - TRAILER_LEN)?;
         let is_intact = crc32c::crc32c(json) == u32::from_be_bytes(*end.last_chunk()?);

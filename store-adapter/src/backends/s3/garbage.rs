@@ -9,7 +9,7 @@ use super::format::Id;
 
 #[derive(Debug, Default)]
 pub(super) struct Garbage {
-    /// Rounds and segments that are not deleted yet, each with the first checkpoint that omits it.
+    /// Commit objects and segments to delete, each with the first checkpoint that omits it.
     dead: BTreeMap<Id, Id>,
     /// This owner's newest checkpoint that is stored.
     stored: Option<Id>,
@@ -50,8 +50,8 @@ impl Garbage {
         }
     }
 
-    /// Whether the confirmed checkpoint omits an object that the shard does not use now. A dead
-    /// object does not count, because that checkpoint may still refer to it.
+    /// Whether the confirmed checkpoint omits an object that the shard does not use now. Objects in
+    /// `dead` are excluded, because that checkpoint may still refer to them.
     pub(super) fn is_orphan(&self, unused: Id) -> bool {
         Some(unused) < self.confirmed && !self.dead.contains_key(&unused)
     }

@@ -1,8 +1,9 @@
-//! The S3 store: an [`Engine`] whose rounds are objects, fenced by conditional PUT.
+//! The S3 store: an [`Engine`] that writes each group commit ([`Round`]) as one object, fenced by
+//! conditional PUT.
 //!
-//! `format` has the objects, and `state` the map of them that memory holds. `claim` loads it,
-//! `shard` commits and reads, and `sweep` deletes what `garbage` allows. `objects` has the
-//! requests, and `resend` their time limits and retries.
+//! `format` defines the objects, and `state` is their in-memory index. `claim` loads that index,
+//! `shard` commits and reads, and `sweep` deletes the objects that `garbage` selects. `objects`
+//! makes the requests, and `Sender` adds timeouts and retries.
 
 mod claim;
 mod config;
@@ -39,7 +40,7 @@ use crate::store::{Requests, StoreError, StoreFuture};
 const IDENTITY: &str = "format.json";
 /// How often a broker checks that the server responds.
 const PROBE_INTERVAL: Duration = Duration::from_secs(30);
-/// Shards that are swept at a time. Each may hold two copies of a segment.
+/// Maximum number of concurrent sweeps. Each may hold two copies of a segment in memory.
 const SWEEPS_MAX: usize = 2;
 
 /// Keeps logs under a prefix of a bucket.
@@ -153,7 +154,7 @@ impl S3 {
     }
 }
 
-/// Once a shard is open, even a request that the server rejects is tried again later.
+/// Once a shard is open, even a request that the server rejects is retried later.
 fn retriable(error: StoreError) -> StoreError {
     match error {
         StoreError::Offline(why) => StoreError::Unavailable(why),

@@ -17,17 +17,17 @@ use crate::store::{StoreError, StoreFuture};
 
 /// The most keys that S3 lists or deletes in one request.
 pub(super) const PAGE_KEYS: usize = 1000;
-/// Such a request gets as much time as an upload of this size.
+/// A list or bulk delete request gets the same timeout as an upload of this size.
 const PAGE_SIZE: u64 = 4 * BYTES_PER_SECOND;
-/// How often a name is tried that is neither free nor taken.
+/// Maximum attempts to create an object while another write of the same name is in progress.
 pub(super) const CONFLICTS_MAX: usize = 8;
 /// A server may reject a larger upload by closing the connection, which hides its response. A retry
 /// therefore first checks whether the name is taken.
 const UPLOAD_BYTES: usize = 64 << 10;
-/// So much of the end of an object is compared to recognize it.
+/// The number of trailing bytes compared to recognize an object from an earlier attempt.
 const COMPARED_BYTES: usize = 4096;
 
-/// A part of a listing. It may be empty although more follow.
+/// One page of a listing. It may be empty even if more pages follow.
 #[derive(Debug)]
 pub(super) struct Page {
     pub(super) names: Vec<String>,
@@ -35,7 +35,7 @@ pub(super) struct Page {
     pub(super) next: Option<String>,
 }
 
-/// Objects under a prefix. A write that fails may still happen, at any later time.
+/// Objects under a prefix. A failed write may still be applied, at any later time.
 pub(super) trait Objects: Send + Sync + fmt::Debug {
     /// `false` if the name is taken, possibly by an earlier attempt of this very call.
     fn create(&self, name: String, bytes: Bytes) -> StoreFuture<'_, bool>;
@@ -43,7 +43,7 @@ pub(super) trait Objects: Send + Sync + fmt::Debug {
     fn get(&self, name: String, range: GetRange) -> StoreFuture<'_, Option<Bytes>>;
     /// The objects of a directory whose names are greater than `after`, if that is not empty.
     fn list(&self, dir: String, after: String, token: Option<String>) -> StoreFuture<'_, Page>;
-    /// The directories at the top.
+    /// The top-level directories.
     fn dirs(&self) -> StoreFuture<'_, Vec<String>>;
     /// Takes from one to [`PAGE_KEYS`] names.
     fn delete(&self, names: Vec<String>) -> StoreFuture<'_, ()>;
@@ -107,7 +107,7 @@ pub(super) struct Bucket {
     sender: Sender,
 }
 
-/// The client would show its credentials.
+/// Written by hand, because the client's `Debug` would print its credentials.
 impl fmt::Debug for Bucket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Bucket")
@@ -118,7 +118,7 @@ impl fmt::Debug for Bucket {
 
 impl Bucket {
     pub(super) fn new(config: &S3Config, sender: Sender) -> Result<Self, StoreError> {
-        // The HTTP client takes the provider of the process, which an embedder may have chosen.
+        // The HTTP client uses the process-wide TLS provider. An embedder may have installed one.
         drop(crate::tls::provider().install_default());
         let build = |builder: AmazonS3Builder| {
             let failed = |error| StoreError::Offline(format!("S3: {}", cause(&error)));
@@ -191,14 +191,14 @@ impl Objects for Bucket {
     fn get(&self, name: String, range: GetRange) -> StoreFuture<'_, Option<Bytes>> {
         Box::pin(async move {
             let (path, range) = (&self.path(&name), &range);
-            // The limit applies to each chunk, so a download may be slow while it makes progress.
+            // The timeout applies to each chunk, so a download may be slow while it makes progress.
             let sent = self.sender.send(("get", &name, 0), |limit| async move {
                 let options = GetOptions::new().with_range(Some(range.clone()));
                 let response = match limit.on(self.client.get_opts(path, options)).await? {
                     Err(error) if is_missing(&error) => return Ok((None, 0)),
                     response => response?,
                 };
-                // A copy of its own size, which pins no buffer of the connection.
+                // Copy into an exactly sized buffer, so that no connection buffer stays pinned.
                 let len = usize::try_from(response.range.end - response.range.start).unwrap_or(0);
                 let (mut bytes, mut chunks) = (Vec::with_capacity(len), response.into_stream());
                 while let Some(chunk) = limit.on(chunks.try_next()).await?? {

@@ -1,7 +1,7 @@
-//! Gives each request a time limit, and retries it with backoff.
+//! Gives each request a timeout, and retries it with backoff.
 //!
-//! A request that still fails ends as `StoreError::Unavailable`. One that the server has rejected,
-//! so that a retry cannot help, ends as `StoreError::Offline`.
+//! A request that fails on every attempt returns `StoreError::Unavailable`. One that the server
+//! rejects with a non-retriable error returns `StoreError::Offline`.
 
 use std::error::Error as _;
 use std::sync::Arc;
@@ -13,10 +13,10 @@ use object_store::client::HttpError;
 use crate::runtime::{Clock, Env};
 use crate::store::{Requests, StoreError};
 
-/// How long each attempt waits for a response. The first two are Amazon's advice against slow
-/// outliers, and the last lets a server through that is always slow.
+/// The timeout after zero, one and two timed-out attempts. The first two follow Amazon's advice for
+/// slow outliers, and the last allows for a server that is always slow.
 const WAIT_SECONDS: [u64; 3] = [2, 4, 20];
-/// The first attempt gets one more second for so many bytes, the second two, and the third three.
+/// For each multiple of this request size, the three timeouts grow by one, two and three seconds.
 pub(super) const BYTES_PER_SECOND: u64 = 1 << 20;
 const ATTEMPTS_MAX: u32 = 8;
 const PAUSE_MIN_MS: u64 = 50;
@@ -57,7 +57,7 @@ fn is_transient(error: &Error) -> bool {
         || (sources.any(<dyn std::error::Error>::is::<HttpError>) && !cause.contains("certificate"))
 }
 
-/// The time limit of an attempt.
+/// The timeout of one attempt.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Limit<'a>(&'a dyn Clock, Duration);
 
@@ -101,7 +101,7 @@ pub(super) struct Sender {
 }
 
 impl Sender {
-    /// `attempt` returns its outcome and the bytes that it moved. `size` lengthens its limit.
+    /// `attempt` returns its outcome and the bytes transferred. `size` extends its timeout.
     pub(super) async fn send<'a, T, F>(
         &'a self,
         (operation, name, size): (&'static str, &str, u64),

@@ -1,4 +1,4 @@
-//! A loaded shard: its rounds and its reads.
+//! A loaded shard: its group commits and reads.
 
 use futures_util::{StreamExt as _, stream};
 use parking_lot::Mutex;
@@ -14,9 +14,9 @@ use crate::store::StoreError;
 pub(super) struct Shard {
     pub(super) dir: Dir,
     pub(super) state: Mutex<State>,
-    /// Why the round in flight has failed so far.
+    /// The last error of the commit in flight.
     pub(super) failure: Mutex<Option<StoreError>>,
-    /// Held during a sweep, which must not take another's new segment for garbage.
+    /// Held during a sweep, so that no sweep mistakes another's new segment for garbage.
     pub(super) sweeping: tokio::sync::Mutex<Progress>,
 }
 

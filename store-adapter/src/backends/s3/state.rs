@@ -1,4 +1,4 @@
-//! What a shard holds and where. Pure: it changes only by what is already stored.
+//! The in-memory index of a shard's logs and objects. Pure: it applies only stored changes.
 
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -7,12 +7,12 @@ use super::format::{Id, Index, Log, Position, Run};
 use super::garbage::Garbage;
 use crate::remote::{Logs, Span};
 
-/// Smaller runs are copied out of their rounds. Larger ones stay there, and are written once.
+/// Smaller runs are copied into segments. Larger ones stay in their commit's object.
 const SMALL_BYTES: u64 = 256 << 10;
-/// So many consecutive small runs in segments are merged.
+/// Consecutive small runs are merged once this many of them are in segments.
 const FRAGMENTS: usize = 16;
 const SEGMENT_BYTES: u64 = 16 << 20;
-/// A takeover replays about this many rounds at most.
+/// Commits between checkpoints, and so roughly the most that a takeover replays.
 const CHECKPOINT_ROUNDS: u64 = 256;
 
 fn is_small(run: &Run) -> bool {
@@ -22,11 +22,11 @@ fn is_small(run: &Run) -> bool {
 #[derive(Debug, Default)]
 pub(super) struct State {
     pub(super) position: Position,
-    /// Of the last claim or round.
+    /// The sequence number of the last claim or commit.
     pub(super) sequence: u64,
     logs: BTreeMap<i64, Log>,
     pub(super) claims: Vec<u64>,
-    /// Rounds and segments, with the length of their data.
+    /// Commit objects and segments, with the length of their data.
     objects: BTreeMap<Id, u64>,
     pub(super) garbage: Garbage,
     counter: u64,
@@ -34,7 +34,7 @@ pub(super) struct State {
     checkpointed: (u64, u64),
     /// Bytes of runs that were dropped since then.
     freed: u64,
-    /// Bytes of small runs that wait in rounds.
+    /// Bytes of small runs that are not yet copied into segments.
     unpacked: u64,
 }
 
@@ -61,11 +61,11 @@ impl State {
         self.logs.values().map(Log::summary).collect()
     }
 
-    /// Applies the claim or round with the next sequence number. `false` if it does not follow.
+    /// Applies the claim or commit with the next sequence number. `false` if it is out of order.
     pub(super) fn apply(&mut self, index: Index) -> bool {
         let is_claim = index.position.token != self.position.token;
-        // A claim's own round does not count. Its writer may have read a claim that took the name
-        // of a deleted round.
+        // Ignore the commit number in a claim. Its writer may have read a claim that reused the
+        // name of a deleted commit object.
         let round = self.position.round + i64::from(!is_claim);
         if !is_claim && index.position.round != round {
             return false;
@@ -142,7 +142,7 @@ impl State {
         }
     }
 
-    /// The runs that have the rows of a span.
+    /// The runs that contain the rows of a span.
     pub(super) fn select(&self, span: &Span) -> Vec<Run> {
         let runs = self.logs.get(&span.log).map_or(&[][..], |log| &log.runs);
         let (from, mut bytes) = (*span.keys.start(), 0);
@@ -155,13 +155,13 @@ impl State {
         wanted.copied().collect()
     }
 
-    /// A new owner's first checkpoint is due at once, to delete what its predecessor has left.
+    /// A new owner's first checkpoint is due immediately, to delete the previous owner's garbage.
     pub(super) fn is_checkpoint_due(&self) -> bool {
         let (sequence, len) = self.checkpointed;
         self.sequence - sequence >= CHECKPOINT_ROUNDS || self.freed >= 8 * len
     }
 
-    /// The objects, in order, for which `is` holds of the bytes that logs need and of their length.
+    /// The objects, in order, for which `is(live_bytes, length)` returns `true`.
     fn objects_where(&self, is: impl Fn(u64, u64) -> bool) -> Vec<Id> {
         let runs = self.logs.values().flat_map(|log| &log.runs);
         let mut runs: Vec<(Id, u64)> = runs.map(|run| (run.object, run.len)).collect();
@@ -177,7 +177,8 @@ impl State {
         found.map(|(id, _)| *id).collect()
     }
 
-    /// What the next segment takes, oldest first: small runs, and runs that keep dead rows alive.
+    /// Selects the next segment's runs, oldest first: small runs, and runs that keep dead rows
+    /// alive.
     pub(super) fn plan_segment(&mut self) -> Vec<Stretch> {
         if self.unpacked < SEGMENT_BYTES && !self.is_checkpoint_due() {
             return Vec::new();
@@ -222,7 +223,7 @@ impl State {
         Id(self.sequence, self.counter)
     }
 
-    /// Before a segment is stored, so that it becomes garbage even if the outcome stays unknown.
+    /// Call before storing a segment, so that it becomes garbage even if the outcome is unknown.
     pub(super) fn add_segment(&mut self, id: Id, len: u64) {
         self.objects.insert(id, len);
     }
@@ -261,7 +262,7 @@ impl State {
         self.garbage.note_stored(id);
     }
 
-    /// Whether a listed round or segment is left over from an earlier owner or a late request.
+    /// Whether a listed object is left over from an earlier owner or a delayed request.
     pub(super) fn is_orphan(&self, id: Id) -> bool {
         let is_claim = id.is_round() && self.claims.binary_search(&id.0).is_ok();
         !is_claim && !self.objects.contains_key(&id) && self.garbage.is_orphan(id)

@@ -1,8 +1,9 @@
-//! Copies runs into segments, writes checkpoints, and deletes what those no longer need.
+//! Copies runs into segments, writes checkpoints, and deletes the objects that are no longer
+//! needed.
 //!
-//! A copy changes no record, so a checkpoint may publish it without a round. Only deletion needs
-//! the claim. It is checked after the checkpoint is stored: either the check sees a newer claim,
-//! or that claim's owner will see the checkpoint.
+//! A copy changes no record, so a checkpoint may publish it without a group commit. Only deletion
+//! needs the claim. It is checked after the checkpoint is stored: either the check sees a newer
+//! claim, or that claim's owner will see the checkpoint.
 //!
 //! A sweep deletes at most one page of garbage and lists at most one page in search of orphans. It
 //! keeps its progress when it fails.
@@ -19,14 +20,14 @@ use super::state::Stretch;
 use crate::remote::Row;
 use crate::store::StoreError;
 
-/// So many failed sweeps in a row are reported as an outage.
+/// The number of consecutive failed sweeps that is reported as an outage.
 const FAILURES_MAX: u32 = 3;
 /// The directories that each owner searches for orphans, once.
 const SEARCHED: [&str; 2] = [LOG, SEGMENT];
-/// About what a run takes in a checkpoint.
+/// The approximate size of a run's entry in a checkpoint.
 const RUN_JSON_BYTES: usize = 100;
 
-/// What one sweep leaves for the next.
+/// The state that carries over from one sweep to the next.
 #[derive(Debug, Default)]
 pub(super) struct Progress {
     /// How many directories have been searched, and the token of the next page of the current one.
@@ -140,7 +141,7 @@ impl Shard {
         let Some(id) = self.state.lock().garbage.unconfirmed() else {
             return Ok(());
         };
-        // A later object is a newer claim, or a round in flight. Then the next sweep tries again.
+        // A later object is a newer claim or a commit in flight. The next sweep then retries.
         let known = self.state.lock().sequence;
         let last = self.dir.last_sequence(known).await?;
         if last <= self.state.lock().sequence {

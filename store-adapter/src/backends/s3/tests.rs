@@ -1,5 +1,5 @@
-//! Brokers that take a shard from each other while requests fail, arrive late and overtake each
-//! other. One thread polls them, so a seed repeats its schedule.
+//! Tests in which brokers take over a shard from each other while requests fail, are delayed and
+//! are reordered. One thread polls all brokers, so a seed reproduces its schedule.
 
 mod large;
 
@@ -25,7 +25,7 @@ const SHARD: ShardId = ShardId(0);
 #[derive(Debug, Default)]
 struct Stored {
     objects: BTreeMap<String, Bytes>,
-    /// Writes that have failed, and will still arrive.
+    /// Writes that were reported as failed, but will still be applied.
     late: Vec<(String, Bytes)>,
     random: fastrand::Rng,
     has_faults: bool,
@@ -37,7 +37,7 @@ struct Stored {
 struct Server(Mutex<Stored>);
 
 impl Server {
-    /// Lets others run: mostly briefly, and sometimes for very long.
+    /// Yields to other brokers: usually briefly, and sometimes for very long.
     async fn pause(&self) {
         let bits = self
             .0

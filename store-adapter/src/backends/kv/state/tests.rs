@@ -57,7 +57,7 @@ fn a_group_is_taken_whole_or_not_at_all() {
     assert_eq!(plan.get(log()).unwrap().before, 300);
     let round = plan.finish(1);
     assert_eq!(round.next_birth, 8);
-    // Three batches of an entry and a piece each, the log, the round.
+    // An entry and a chunk for each of three batches, the log's entry, and the commit number.
     assert_eq!(round.changes.len(), 8);
 }
 

@@ -18,7 +18,7 @@ use crate::remote::{Change, Engine as _, Head, Round};
 use crate::runtime::Env;
 use crate::store::StoreFuture;
 
-/// Each object has one run of this size, and so many records.
+/// Each object has one run, with this size and this many records.
 const RUN_BYTES: usize = 256 << 10;
 const RECORDS: usize = 256;
 
@@ -78,7 +78,7 @@ impl Objects for Server {
             }
             let range = range.as_range(stored.first.len() as u64).unwrap();
             let start = usize::try_from(range.start).unwrap();
-            // The broker takes over the memory, as if it had downloaded the object.
+            // Move the buffer to the broker, as if it had downloaded the object.
             Some(match start {
                 0 => std::mem::take(&mut stored.first),
                 _ => Bytes::copy_from_slice(&stored.first[start..]),
@@ -129,7 +129,7 @@ fn head(start: usize, end: usize) -> Head {
     head
 }
 
-/// A checkpoint that needs these rounds. It is written as text, which is fast without optimization.
+/// A checkpoint that refers to these commits. It is built as text, which is fast in debug builds.
 fn checkpoint(rounds: std::ops::Range<usize>) -> Bytes {
     let index = Index {
         logs: vec![Log::new(&head(rounds.start, rounds.end))],
@@ -164,7 +164,7 @@ fn checkpoint(rounds: std::ops::Range<usize>) -> Bytes {
     bytes.into()
 }
 
-/// A figure of this process, in bytes.
+/// A memory figure of this process from `/proc/self/status`, in bytes.
 fn memory(name: &str) -> usize {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let mut words = status.split_whitespace().skip_while(|it| *it != name);
@@ -193,7 +193,7 @@ async fn restarts_and_frees_space(live: usize, loaded: impl FnOnce()) {
     assert_eq!(server.count(), before + 1 - PAGE_KEYS);
     loaded();
 
-    // Garbage does not wait for the search.
+    // Garbage is deleted without waiting for the orphan search to finish.
     let middle = start + live / 2;
     let changes = vec![Change {
         head: head(middle, end),
@@ -217,7 +217,7 @@ async fn restarts_and_frees_space(live: usize, loaded: impl FnOnce()) {
     assert_eq!((wrong, stored.checkpoints.len()), (None, 1));
     println!("all requests: {:?}", stored.requests);
     println!("largest checkpoint: {} bytes", stored.checkpoint_bytes);
-    // A claim, a round and two checkpoints.
+    // A claim, a commit and two checkpoints.
     assert_eq!(stored.requests["put"], 4);
     assert!(stored.requests["list"] <= end / PAGE_KEYS + 10);
     assert!(stored.requests["delete"] <= middle / PAGE_KEYS + 10);
