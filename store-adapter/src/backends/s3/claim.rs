@@ -2,8 +2,8 @@
 //!
 //! Each claim and group commit creates the object with the next sequence number, so a claim blocks
 //! the previous owner's next commit. A deleted name could be created again. Two rules make that
-//! safe: claims are never deleted, and a claim is valid only if no newer checkpoint exists after
-//! it.
+//! safe: claims are never deleted, and a claim is valid only if no newer checkpoint has appeared
+//! by the time it is stored.
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
