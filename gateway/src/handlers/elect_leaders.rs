@@ -1,7 +1,7 @@
 //! ElectLeaders (key 43), versions 0 to 2. v1 adds the election type.
 //!
-//! A partition has only one replica, so every existing partition gets `ELECTION_NOT_NEEDED (84)`. A
-//! request without a partition list gets an empty response.
+//! Leadership moves only with a partition's shard, so every existing partition gets
+//! `ELECTION_NOT_NEEDED (84)`. A request without a partition list gets an empty response.
 
 use std::sync::Arc;
 

@@ -57,7 +57,7 @@ struct Limits {
     isolation: Isolation,
 }
 
-/// A partition to fetch: its parameters (`wish`), and the open partition or an error code.
+/// A partition to fetch: its fetch parameters, and the open partition or an error code.
 struct Target {
     key: FetchKey,
     wish: FetchWish,

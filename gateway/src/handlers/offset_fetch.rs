@@ -29,8 +29,9 @@ use crate::handlers::error_code;
 use crate::protocol::api::{ApiResponse, RequestContext, Staged};
 
 /// The offset of an unstable partition from v8 on. If librdkafka's assignment changes while it
-/// retries, it takes Kafka's -1 for "none", applies `auto.offset.reset`, and so repeats or skips
-/// records. This is its own value for "fetch the committed offset". Others go by the error code.
+/// retries, it reads Kafka's -1 as "no offset", applies `auto.offset.reset`, and so repeats or
+/// skips records. -1000 is librdkafka's value for "fetch the committed offset". Other clients check
+/// only the error code.
 const ASK_AGAIN: i64 = -1000;
 
 /// One partition's offset, leader epoch, metadata and error code.

@@ -84,7 +84,7 @@ pub struct Pace {
 }
 
 impl Pace {
-    /// Whether the frame holds memory in a `wanted` pool and has stalled or missed its deadline.
+    /// Whether the frame holds memory in a contended pool and has stalled or missed its deadline.
     pub fn is_slow(&self, now: Duration, wanted: Parts) -> bool {
         if !wanted.meets(Parts::from_bits(self.parts.load(Ordering::Relaxed))) {
             return false;
@@ -312,8 +312,8 @@ impl FrameReader {
         self.noted = Some((began, len));
     }
 
-    /// Reads once, up to `room`. `expected` sizes the buffer if there is none yet. Returns 0 at the
-    /// end of the stream. Cancel safe.
+    /// Reads once, up to the buffer's limit. `expected` sizes the buffer if there is none yet.
+    /// Returns 0 at the end of the stream. Cancel safe.
     async fn fill(&mut self, expected: usize) -> io::Result<usize> {
         poll_fn(|cx| self.poll_fill(cx, expected)).await
     }

@@ -76,13 +76,13 @@ pub(super) async fn poll(
     }
 }
 
-/// A subscription to a partition's offsets, with their values before the read (`then`).
+/// A subscription to a partition's offsets, with their values before the read.
 struct Watch {
     partition: Arc<Partition>,
     from: i64,
     then: Visible,
     changes: watch::Receiver<Visible>,
-    /// Bytes that have become readable since `then`.
+    /// Bytes that have become readable since the read.
     more: u64,
 }
 

@@ -13,7 +13,7 @@ pub(super) type Verdict = Result<Valid, ValidateError>;
 pub(super) type Judged = BTreeMap<Place, Verdict>;
 
 impl Unordered {
-    /// Fills `self.judged`. The connection reads no further request until this completes.
+    /// Stores the validation results. The connection reads no further request until this completes.
     pub(super) async fn judge(&mut self) {
         if self.whole.is_some() {
             return;

@@ -17,7 +17,7 @@ pub(super) const TRANSACTIONAL: &[ApiKey] = &[
     ApiKey::EndTxn,
 ];
 
-/// The APIs to which a loading coordinator responds with `COORDINATOR_LOAD_IN_PROGRESS`.
+/// The APIs to which a loading coordinator responds with `COORDINATOR_LOAD_IN_PROGRESS (14)`.
 pub(super) const COORDINATED: &[ApiKey] = &[
     ApiKey::InitProducerId,
     ApiKey::AddPartitionsToTxn,

@@ -99,8 +99,8 @@ impl Reader {
     async fn wait(&mut self, until: Until) -> bool {
         loop {
             let line = &mut self.line;
-            // Read once: the writer may settle the line at any moment, and a second read could
-            // choose to wait for `unsaid` although that is empty.
+            // Read once: the writer may settle the last request at any moment, and a second read
+            // could choose to wait for acks=0 requests although there are none.
             let is_settled = line.is_settled();
             let reached = match until {
                 Until::Free => line.is_free(),
