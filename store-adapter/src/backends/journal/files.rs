@@ -56,7 +56,7 @@ pub(crate) struct Closed {
 /// A file and the number of times it was rewritten since it was registered.
 pub(crate) type Version = (FileId, u32);
 
-/// Whether a rewritten copy is about to replace a file.
+/// Whether a rewritten copy is about to replace a file (a *swap*).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Place {
     /// No replacement is in progress.

@@ -1,8 +1,8 @@
-//! The journal's byte layout, and the frame codec. See also `file.rs` and `payload.rs`.
+//! The journal's byte layout, and the frame codec.
 //!
-//! All numbers are big-endian. A file has a 64-byte header, a series of group commits (*rounds*),
-//! and a footer if it was closed cleanly. A group commit is a run of frames that ends in a commit
-//! frame, and is atomic. An LSN (log sequence number) is a byte position in the whole journal.
+//! All numbers are big-endian. A file has a 64-byte header, a series of group commits, and a footer
+//! if it was closed cleanly. A group commit is a run of frames that ends in a commit frame, and is
+//! atomic. An LSN (log sequence number) is a byte position in the whole journal.
 //!
 //! File header:
 //!

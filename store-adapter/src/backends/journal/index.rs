@@ -2,8 +2,8 @@
 //!
 //! The index is only a hint (`INV-S4`) and never the only copy of any data. Each value has a
 //! checksum, and a checkpoint is trusted only if the journal contains the commit frame that it
-//! names. If an entry is missing, stale or corrupt, recovery scans the journal instead. A
-//! background task (`keeper.rs`) writes the index, so it never delays an acknowledgement.
+//! names. If an entry is missing, stale or corrupt, recovery scans the journal instead. The
+//! housekeeping task writes the index, so it never delays an acknowledgement.
 //!
 //! Every key starts with a letter and the shard ID (4 bytes, big endian):
 //!

@@ -1,4 +1,4 @@
-//! Merges (*joins*) consecutive small journal files into one.
+//! Merges consecutive small journal files into one.
 //!
 //! A log's last batches, or a filler batch left by compaction, can keep a file referenced forever,
 //! so small files would accumulate. A merge rewrites the first file of a run with the live batches

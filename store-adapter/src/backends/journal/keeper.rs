@@ -1,4 +1,4 @@
-//! A shard's background task for work that must not delay acknowledgements: syncing footers,
+//! A shard's housekeeping task, for work that must not delay acknowledgements: syncing footers,
 //! deleting unused files and checkpointing the local index.
 
 use std::sync::Arc;

@@ -2,10 +2,10 @@
 //! rebuilt from the journal at any time.
 //!
 //! A shard is a directory of journal files, with one owner at a time and one writer task. The
-//! writer performs group commits, called *rounds* in the code. It takes the commands queued during
-//! the previous fdatasync, writes their frames, syncs once, and checks that it still owns the
-//! shard. Only then does it publish and acknowledge them. A *log* is one partition's data in a
-//! shard. The byte layout is in docs/journal-format.md.
+//! writer performs group commits (*rounds* in the configuration and counters). It takes the
+//! commands queued during the previous fdatasync, writes their frames, syncs once, and checks that
+//! it still owns the shard. Only then does it publish and acknowledge them. A *log* is one
+//! partition's data in a shard. The byte layout is in docs/journal-format.md.
 //!
 //! | job | files |
 //! |---|---|

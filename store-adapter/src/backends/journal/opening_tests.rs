@@ -1,4 +1,4 @@
-//! What an opening holds in memory, seen from outside: by the process that does it.
+//! Measures the peak memory of shard recovery in a child process.
 
 use std::path::Path;
 use std::process::Command;
@@ -24,14 +24,14 @@ const LOG: LogId = LogId {
     partition: 0,
 };
 const FILES: u64 = 100;
-/// Extents of each file.
+/// Number of extents in each file.
 const EXTENTS: i64 = 20_000;
-/// Memory of the indexes of all files, KiB.
+/// The memory that the indexes of all files would take together, in KiB.
 const INDEXES_KIB: u64 = FILES * EXTENTS.unsigned_abs() * 40 / 1024;
-/// What a process of this test is to open, and how.
+/// Set in the child process: `offline` or `store`, and the directory to recover.
 const VARIABLE: &str = "FENCEPOST_OPENING_CHILD";
 
-/// Files that hold little but say of many batches where they lie.
+/// Writes journal files that have no batches but large footer indexes.
 fn write(dir: &Path) {
     let volume: Arc<dyn Volume> = Arc::new(PosixVolume::open(dir).unwrap());
     let header = |seq| FileHeader {
@@ -79,7 +79,7 @@ fn write(dir: &Path) {
     });
 }
 
-/// A line of what the kernel says of this process, KiB.
+/// Reads a field of `/proc/self/status`, in KiB.
 fn status(name: &str) -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix(name));
@@ -87,7 +87,7 @@ fn status(name: &str) -> u64 {
     kib.parse().unwrap()
 }
 
-/// Opens what is in `dir`, and says how much memory that took at most.
+/// Recovers the shard in `dir`, and prints the peak growth of resident memory.
 fn open(how: &str, dir: &Path) {
     let before = status("VmRSS:");
     let volume: Arc<dyn Volume> = Arc::new(PosixVolume::open(dir).unwrap());

@@ -1,8 +1,8 @@
 //! The bounded command queue of a shard's writer.
 //!
 //! A command is accepted while fewer than `max_bytes` are queued, and otherwise rejected with
-//! [`StoreError::Unavailable`], so the queue can exceed the limit by one command. Close and join
-//! commands are exempt. Closing the queue rejects all queued and future commands.
+//! [`StoreError::Unavailable`], so the queue can exceed the limit by one command. Close commands
+//! and merge results are exempt. Closing the queue rejects all queued and future commands.
 
 use std::collections::VecDeque;
 

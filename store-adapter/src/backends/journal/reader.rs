@@ -1,4 +1,4 @@
-//! Serves reads and timestamp lookups: finds extents in the index, and has `walk` validate them.
+//! Serves reads and timestamp lookups: finds extents in the index; [`Walk`] validates their frames.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -6,8 +6,8 @@
 //! fenced owner changes nothing. Rewrites run in the background, one file at a time, for at most
 //! half of the time.
 //!
-//! Compaction rewrites files the same way, filtering the batches of some logs (`sift.rs`). It
-//! pauses only to keep to its byte limit.
+//! Compaction rewrites files the same way, filtering the batches of some logs. It pauses only to
+//! keep to its byte limit.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

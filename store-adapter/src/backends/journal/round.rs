@@ -1,4 +1,4 @@
-//! Plans and encodes one group commit (a *round*): commands become frames, and frames become bytes.
+//! Plans and encodes one group commit: commands become frames, and frames become bytes.
 //!
 //! Planning does no I/O. Frames are sorted by log, so that a log's batches are contiguous in the
 //! file. Each log's own order is preserved. An atomic group of operations that spans several logs

@@ -1,5 +1,4 @@
-//! Reads a journal file one group commit (a *round*) at a time, and distinguishes a torn tail from
-//! corruption.
+//! Reads a journal file one group commit at a time, and distinguishes a torn tail from corruption.
 //!
 //! - If the data length is known, from a seal or the next file's header, the file holds only
 //!   complete group commits, so any invalid frame is corruption.

@@ -380,8 +380,7 @@ impl Writer {
         }
     }
 
-    /// Sends the changed logs to the background task (`keeper`) for an index checkpoint. If its
-    /// queue is full, a later group commit retries.
+    /// Requests an index checkpoint of the changed logs, unless the housekeeping queue is full.
     fn checkpoint(&mut self) {
         let Ok(permit) = self.parts.keeper.try_reserve() else {
             return;
