@@ -424,7 +424,7 @@ fn two_names_of_a_key_must_agree_where_they_stand_beside_each_other() {
     assert_eq!(dirs.data_dir.to_str(), Some("/b"));
     let agreed = config(&[("node.id", "1"), ("broker.id", "1")]).unwrap();
     assert_eq!(agreed.broker_id, BrokerId(1));
-    // A later layer wins, by whatever name.
+    // A source with higher precedence wins, whichever alias it uses.
     let mut settings = settings(&[("node.id", "1")]);
     settings.set("broker.id", "2", Origin::Flag("--broker-id"));
     assert_eq!(Config::new(&settings).unwrap().broker_id, BrokerId(2));

@@ -377,7 +377,7 @@ mod tests {
         assert_eq!(
             budget.step(2 * MIB, 4 * KIB, MIB),
             2 * MIB,
-            "it had such a frame before"
+            "the connection already sent a frame of about that size"
         );
         assert_eq!(budget.step(SMALL_MAX, 4 * KIB, 0), SMALL_MAX);
         drop(held);
@@ -447,7 +447,7 @@ mod tests {
         let mut second = Box::pin(admission.admit(4 * KIB));
         assert!(second.as_mut().now_or_never().is_none());
         drop(first);
-        assert!(second.as_mut().now_or_never().is_none(), "it is kept");
+        assert!(second.as_mut().now_or_never().is_none(), "still held");
         drop(parked);
         assert!(second.now_or_never().is_some());
         drop((held, beyond));

@@ -108,7 +108,7 @@ impl Turn {
         connection.turns.taken.send_modify(|taken| {
             for key in &keys {
                 let fresh = taken.insert(key.clone());
-                debug_assert!(fresh, "{key:?} has a turn already");
+                debug_assert!(fresh, "{key:?} is already locked");
             }
         });
         Self {

@@ -101,7 +101,7 @@ impl Security {
         reason: &str,
     ) {
         self.metrics.authenticated(mechanism, false);
-        let (now, what) = (self.clock.monotonic(), "many sign-ins failed");
+        let (now, what) = (self.clock.monotonic(), "many authentications failed");
         if (self.failures).within(now, LOG_LINES, (what, "authentication_failures")) {
             let principal = (!user.is_empty()).then(|| format!("User:{user:.200}"));
             let peer = peer.map(tracing::field::display);

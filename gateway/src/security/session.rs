@@ -62,7 +62,7 @@ impl Session {
         match (&self.phase, &self.principal) {
             (Phase::Exchanging(..), _) if is(ApiKey::SaslAuthenticate) => Admission::Sasl,
             (Phase::Exchanging(..), _) => Admission::Close("the SASL exchange was interrupted"),
-            (Phase::Failed, _) => Admission::Close("a request followed a failed sign-in"),
+            (Phase::Failed, _) => Admission::Close("authentication had already failed"),
             (_, None) if is(ApiKey::SaslHandshake) => Admission::Sasl,
             (_, None) if is(ApiKey::ApiVersions) => Admission::Pass,
             (_, None) => Admission::Close("the client did not use SASL; check security.protocol"),
@@ -129,7 +129,7 @@ mod tests {
         session.step((token.as_bytes(), ""), users, Duration::from_secs(second));
     }
 
-    /// The keys that are passed on, and those that go to the exchange.
+    /// The API keys that are passed on, and those that are routed to the SASL exchange.
     fn admitted(session: &Session, second: u64) -> [Vec<i16>; 2] {
         let admit = |key| session.admit(key, 1, Duration::from_secs(second));
         [Admission::Pass, Admission::Sasl]

@@ -1,4 +1,4 @@
-//! The seeds that the fuzz targets start from: committed, and equal to what is generated here.
+//! Generates the seed corpus of the fuzz targets and checks that the committed files match.
 //! `UPDATE_CORPUS=1 scripts/test.sh only unit corpus` rewrites them.
 
 use std::collections::BTreeMap;
@@ -38,7 +38,7 @@ fn frame(key: i16, version: i16, body: &[u8]) -> Vec<u8> {
     frame
 }
 
-/// One valid request of every version, the smallest of several that is not empty.
+/// One valid request per API version: the smallest of eight samples that is over 24 bytes.
 fn requests() -> BTreeMap<String, Vec<u8>> {
     let mut seeds = BTreeMap::new();
     for row in api_table() {
@@ -56,7 +56,7 @@ fn requests() -> BTreeMap<String, Vec<u8>> {
     seeds
 }
 
-/// Frames that a decoder without a guard aborts on, and the rows of Kafka's malformed input.
+/// Frames that would abort the decoder without schema validation, and other malformed input.
 fn hostile_requests() -> BTreeMap<String, Vec<u8>> {
     let compact_max = [0xff, 0xff, 0xff, 0xff, 0x0f];
     let produce = [&[0, 0, 1, 0, 0, 0, 1][..], &compact_max].concat();

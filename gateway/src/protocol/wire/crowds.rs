@@ -1,22 +1,22 @@
-//! Frames that are mostly elements of one array, each as small as it can be: what takes most memory
-//! for its bytes. For every array of every request, in the oldest and the newest version offered.
+//! Requests that consist mostly of one array of minimal elements, the worst case for decoded size
+//! per byte on the wire. There is one for each array of each API, in its oldest and newest version.
 
 use bytes::BufMut;
 
 use super::schema::{self, Kind, Struct};
 use crate::protocol::api::api_table;
 
-/// Elements of the array that is crowded.
+/// Number of elements in the target array.
 const CROWD: u32 = 400;
 
-/// An array of a request, by its place.
+/// An array field: its API key and the schema of its elements.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Place {
     pub(super) key: i16,
     pub(super) element: Kind,
 }
 
-/// Every array of every request that is offered.
+/// Every array field of every supported request.
 pub(super) fn places() -> Vec<Place> {
     let mut places = Vec::new();
     for row in api_table() {
@@ -47,7 +47,7 @@ fn in_kind(key: i16, kind: Kind, places: &mut Vec<Place>) {
     }
 }
 
-/// Name and body of each frame, with its key and version.
+/// The name, API key, version and body of each request.
 pub(super) fn crowds() -> Vec<(String, i16, i16, Vec<u8>)> {
     let mut found = Vec::new();
     for row in api_table() {
@@ -78,13 +78,13 @@ pub(super) fn crowds() -> Vec<(String, i16, i16, Vec<u8>)> {
 struct Writer {
     version: i16,
     flexible: bool,
-    /// Arrays to pass until the one that is crowded; `None` behind it.
+    /// Number of arrays before the target array; `None` once the target is reached.
     arrays_until_target: Option<u32>,
     body: Vec<u8>,
 }
 
 impl Writer {
-    /// A struct's fields; known tags are left out.
+    /// Writes a struct without tagged fields.
     fn fields(&mut self, of: &Struct) {
         let version = self.version;
         for field in of.fields.iter().filter(|field| field.exists_in(version)) {
@@ -110,7 +110,7 @@ impl Writer {
         }
     }
 
-    /// One element on the way to the target, many at it, none behind it.
+    /// Writes one element before the target array, `CROWD` in it, and none after it.
     fn array(&mut self, element: Kind) {
         let count = match self.arrays_until_target {
             None => 0,

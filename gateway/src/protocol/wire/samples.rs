@@ -1,4 +1,4 @@
-//! Random valid requests of every offered key and version, for the tests of this module.
+//! Random valid requests of every supported API key and version, for the tests of this module.
 
 mod admin;
 mod groups;
@@ -88,7 +88,7 @@ impl Rng {
     }
 }
 
-/// Every offered key and version.
+/// Every supported API key and version.
 pub(super) fn offered() -> Vec<(i16, i16)> {
     api_table()
         .into_iter()

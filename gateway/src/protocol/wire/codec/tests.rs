@@ -102,7 +102,7 @@ fn api_versions_has_header_v0_in_every_version() {
             reply[..4],
             u32::try_from(reply.len() - 4).unwrap().to_be_bytes()
         );
-        // Error code 0 follows the correlation id at once.
+        // No tagged fields come between the correlation ID and the error code.
         assert_eq!(reply[4..10], [1, 2, 3, 4, 0, 0]);
     }
 }

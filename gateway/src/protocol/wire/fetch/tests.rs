@@ -7,7 +7,7 @@ use store_adapter::volume::{PosixVolume, Volume, VolumePath, block_on};
 use super::super::samples::Rng;
 use super::*;
 
-/// The bytes of all segments, those in files too.
+/// The bytes of all segments, including file ranges.
 fn concat(segments: &[Segment]) -> Vec<u8> {
     let bytes = segments.iter().map(|segment| match segment {
         Segment::Bytes(bytes) => bytes.clone(),

@@ -84,7 +84,7 @@ proptest! {
     }
 }
 
-/// Flips, cuts, inserts or writes a hostile length.
+/// Flips a bit, truncates, inserts or overwrites a byte, or writes the largest varint.
 fn mutate(bytes: &mut Vec<u8>, rng: &mut Rng) {
     if bytes.is_empty() {
         return;
@@ -117,7 +117,7 @@ fn every_prefix_of_a_valid_request_is_truncated() {
     }
 }
 
-/// The bodies that abort the process when the decoder sees them.
+/// Without validation, these bodies make the decoder abort the process on allocation failure.
 #[test]
 fn hostile_counts_are_refused() {
     let max = [0x7f, 0xff, 0xff, 0xff];
@@ -308,7 +308,7 @@ fn known_tags_fill_their_size() {
     // cluster_id "abc", and null.
     assert_eq!(fetch(12, &[1, 0, 4, 4, b'a', b'b', b'c']), Ok(35));
     assert_eq!(fetch(12, &[1, 0, 1, 0]), Ok(32));
-    // Declared one byte, four are there; declared five, four are there.
+    // The field has four bytes, but declares one or five.
     let false_size = |size| fetch(12, &[1, 0, size, 4, b'a', b'b', b'c', 0]);
     assert_eq!(false_size(1), Err(GuardError::TagSize(0)));
     assert_eq!(false_size(5), Err(GuardError::TagSize(0)));

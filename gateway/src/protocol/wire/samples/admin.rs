@@ -5,7 +5,7 @@ use kafka_protocol::messages as kp;
 
 use super::{Rng, encode};
 
-/// The body of a random valid request; `None` for keys of the other list.
+/// The body of a random valid request; `None` if `key` is not an admin API.
 pub(super) fn body(key: i16, v: i16, r: &mut Rng) -> Option<Bytes> {
     Some(match key {
         17 => encode(

@@ -1,4 +1,4 @@
-//! Random requests of groups.
+//! Random valid requests of the group APIs.
 
 use kafka_protocol::messages as kp;
 

@@ -1,4 +1,4 @@
-//! Random requests about offsets.
+//! Random valid requests of the APIs for committed offsets.
 
 use kafka_protocol::messages as kp;
 use kp::{offset_commit_request as oc, offset_delete_request as od, offset_fetch_request as of};

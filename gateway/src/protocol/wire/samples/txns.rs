@@ -1,4 +1,4 @@
-//! Random requests of transactional ids.
+//! Random valid requests of the transaction APIs.
 
 use bytes::Bytes;
 use kafka_protocol::messages as kp;
@@ -7,7 +7,7 @@ use kp::{txn_offset_commit_request as toc, write_txn_markers_request as wm};
 
 use super::{Rng, encode};
 
-/// The body of a random valid request; `None` for keys of the other lists.
+/// The body of a random valid request; `None` if `key` is not a transaction API.
 pub(super) fn body(key: i16, v: i16, r: &mut Rng) -> Option<Bytes> {
     Some(match key {
         22 => encode(&init_producer_id(v, r), v),

@@ -6,8 +6,8 @@ use kafka_protocol::protocol::StrBytes;
 use super::*;
 use crate::protocol::api::api_table;
 
-/// Every array of every request: the api key, the schema of its element, and what an element
-/// takes in memory.
+/// For each array of the data, topic and group APIs: the API key, the element's schema, and the
+/// element's size in memory.
 #[allow(clippy::too_many_lines, reason = "a table")]
 fn elements() -> Vec<(i16, Kind, usize)> {
     use kp::{create_topics_request as ct, fetch_request as f, list_offsets_request as lo};
@@ -113,7 +113,7 @@ fn elements() -> Vec<(i16, Kind, usize)> {
     ]
 }
 
-/// The same of the APIs of transactional ids.
+/// Like `elements`, for the transaction APIs.
 fn of_transactions() -> Vec<(i16, Kind, usize)> {
     use kp::add_partitions_to_txn_request as ap;
     use kp::{txn_offset_commit_request as toc, write_txn_markers_request as wm};
@@ -178,7 +178,7 @@ fn no_array_is_left_out() {
         let listed = known
             .iter()
             .any(|(key, kind, _)| *key == place.key && format!("{kind:?}") == element);
-        // A number takes its own bytes, and a string is listed once for all.
+        // Numbers do not grow when decoded, and all strings have the same size in memory.
         let plain = matches!(place.element, Kind::Fixed(_) | Kind::String);
         if !listed && !plain {
             missing.push(format!("api {}: array of {element:.60}", place.key));
