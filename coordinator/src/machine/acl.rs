@@ -252,7 +252,7 @@ mod tests {
             .prop_map(|(resource, who, what)| Acl::new(resource, who, what).unwrap())
     }
 
-    /// For `User:a` on 10.0.0.1.
+    /// Evaluates the ACLs by a linear scan, for `User:a` on 10.0.0.1.
     fn naive(acls: &[Acl], operation: i8, name: &str) -> Option<bool> {
         let covering = acls
             .iter()

@@ -332,7 +332,7 @@ impl Groups {
         self.shared.cells.read().values().cloned().collect()
     }
 
-    /// Drops a cell if `may` allows it. Its pending requests fail with the error `told`.
+    /// Drops a cell if the closure allows it. Its pending requests fail with the given error.
     fn drop_cell(
         &self,
         group: &str,

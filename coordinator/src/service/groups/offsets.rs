@@ -160,7 +160,8 @@ impl Offsets {
         committed.unwrap_or(Err(missing.into()))
     }
 
-    /// Handles OffsetFetch for the partitions in `asked`, or for all that have an offset.
+    /// Handles OffsetFetch for the requested partitions, or with `None` for all that have an
+    /// offset.
     ///
     /// # Errors
     /// [`GroupError::CoordinatorLoading`] while the group's file can't be read.

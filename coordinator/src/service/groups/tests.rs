@@ -1,4 +1,4 @@
-//! The service around the machine: who is answered, by whom, and when nobody is left.
+//! The group service: routing, deadlines, memory budgets, unloading and shutdown.
 
 use store_adapter::ids::BrokerId;
 
@@ -7,7 +7,7 @@ use super::*;
 use crate::machine::group::classic::{Caller, Join, JoinReply, Joined, Leaving, Protocol, Sync};
 use crate::machine::group::offsets::Membership;
 
-/// Everything is here, but for groups whose name says otherwise.
+/// Routes every group to this broker, except those named `elsewhere` and `nobody`.
 #[derive(Debug)]
 struct ByName;
 
@@ -100,7 +100,7 @@ async fn the_deadline_of_a_silent_member_frees_those_that_wait() {
         ..member("")
     };
     let first = joined(groups.join("g", silent)).await;
-    // It waits for the first one, which says nothing any more.
+    // The second join waits until the first member's session expires.
     let second = joined(groups.join("g", member(""))).await;
     assert_eq!(second.generation, 2);
     assert_eq!(second.members.len(), 1);
@@ -164,7 +164,7 @@ async fn an_idle_group_is_forgotten_and_a_busy_one_is_not() {
     let stale = groups.cell("g").unwrap();
     assert!(groups.forget("g"));
     assert_eq!(groups.describe("g"), Ok(None));
-    // Who still holds the old cell is told to look again; the group begins anew.
+    // A holder of the old cell must look the group up again. A new join recreates the group.
     assert!(stale.lock().forgotten);
     assert_eq!(joined(groups.join("g", member(""))).await.generation, 1);
     assert!(!groups.forget("g"));
@@ -199,7 +199,7 @@ async fn a_group_is_gone_from_the_moment_at_which_its_deletion_is_durable() {
         state.offsets.written(&image);
         waits
     };
-    // The writer has not looked for more work yet.
+    // The writer has not checked for more work yet.
     assert_eq!(waits.durable().await, Ok(()));
     assert!(groups.forget("g"));
     assert!(groups.cell("g").is_none());
@@ -249,11 +249,11 @@ async fn members_of_all_groups_share_their_memory() {
     };
     assert_eq!(error, unavailable);
     assert!(matches!(sync(&first, 1_000), Reply::Later(_)));
-    // Who is there goes on.
+    // An existing member can still rejoin and sync.
     let again = joined(groups.join("a", large(first.member_id.as_str()))).await;
     assert_eq!(again.generation, 2);
     assert!(matches!(sync(&again, 1_000), Reply::Later(_)));
-    // Who leaves gives it back.
+    // A member that leaves releases its share of the budget.
     let leaving = Leaving {
         member_id: second.member_id.0.clone(),
         instance_id: None,
@@ -287,7 +287,7 @@ async fn first_joins_keep_nobody_out() {
     let forgotten = first("forgotten");
     let names: Vec<String> = (0..100).map(|number| format!("g{number}")).collect();
     let given: Vec<_> = names.iter().map(|name| first(name)).collect();
-    // Of too many the one that came first.
+    // The oldest pending member was evicted.
     assert!(groups.cell("forgotten").is_none());
     let unknown = refused(groups.join("forgotten", member(&forgotten)));
     assert_eq!(unknown, GroupError::UnknownMemberId);

@@ -1,5 +1,6 @@
-//! Every state of a group against every request: `coordinator/golden/classic_group_matrix.txt`.
-//! `UPDATE_GOLDEN=1` rewrites it; a change of it is a change of behaviour.
+//! Runs every request against every group state, and compares the results with
+//! `coordinator/golden/classic_group_matrix.txt`. `UPDATE_GOLDEN=1` rewrites that file. Any change
+//! to it is a change of behaviour.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -8,7 +9,7 @@ use std::path::Path;
 use super::scene::{Scene, caller, fixed, leaving, member, protocols};
 use super::*;
 
-/// Kafka's number of a reason.
+/// The Kafka error code.
 fn code(error: GroupError) -> i16 {
     match error {
         GroupError::CoordinatorLoading => 14,
@@ -30,7 +31,7 @@ fn code(error: GroupError) -> i16 {
     }
 }
 
-/// The states. `c-1` leads where there is a leader, `c-2` follows, `i-3` is the static member.
+/// The starting states. `c-1` is the leader, `c-2` a follower and `i-3` a static member.
 fn states() -> Vec<(&'static str, Scene)> {
     let empty = Scene::new();
 
@@ -87,7 +88,7 @@ fn states() -> Vec<(&'static str, Scene)> {
 
 type Act = Box<dyn Fn(&mut Scene) -> (String, Effects)>;
 
-/// A request, where its row comes from, and what it does.
+/// One row of the matrix: a request, the rule that it exercises, and the code that sends it.
 struct Request {
     name: &'static str,
     rule: &'static str,

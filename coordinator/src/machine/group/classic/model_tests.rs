@@ -1,6 +1,6 @@
-//! Random members, random times: whatever they do, the group keeps what it promises.
+//! Checks the group's invariants under random requests, client crashes and delays.
 //!
-//! A seed is printed when its run fails; `GROUP_SEED=n` repeats it.
+//! A failing run prints its seed; `GROUP_SEED=n` reproduces it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,8 +13,8 @@ const CLIENTS: usize = 6;
 const PARTITIONS: u8 = 8;
 const STEPS: usize = 400;
 const RUNS: u64 = 150;
-/// The longest that a request can wait: a join phase is bounded by the largest rebalance timeout,
-/// the first one by a delay more, and an assignment by the rebalance timeout.
+/// The longest that a request can stay pending. A join phase and an assignment are each bounded by
+/// the largest rebalance timeout; the first join phase also by one more initial delay.
 const WAIT_MAX_MS: u64 = 70_000;
 
 /// SplitMix64.
@@ -34,21 +34,21 @@ impl Rng {
     }
 }
 
-/// A process that consumes; it knows what it was told.
+/// A consumer, with the state that it has learned from responses.
 #[derive(Debug, Clone, Default)]
 struct Client {
     instance: Option<String>,
     member_id: String,
     generation: i32,
-    /// The members to assign to, while it leads and has not assigned.
+    /// The members that this leader has yet to send assignments for.
     to_assign: Option<Vec<String>>,
 }
 
-/// Who waits, and since when.
+/// A pending request.
 #[derive(Debug, Clone, Copy)]
 struct Parked {
     client: usize,
-    /// Rises when the client starts anew: an answer to its former life is not heard.
+    /// Incremented when the client restarts. Responses to an earlier incarnation are lost.
     life: u64,
     since_ms: u64,
     join: bool,
@@ -61,9 +61,9 @@ struct World {
     clients: Vec<Client>,
     lives: Vec<u64>,
     parked: BTreeMap<Token, Parked>,
-    /// The seat that has a partition in a generation: a static member's seat is its instance.
+    /// The owner of each (generation, partition): its instance ID if static, else its member ID.
     owners: BTreeMap<(i32, u8), String>,
-    /// Every member id that was given out, to which life of which client.
+    /// Every member ID issued so far, with the client and incarnation that received it.
     ids: BTreeMap<String, (usize, u64)>,
     generation: i32,
 }
@@ -108,7 +108,7 @@ impl World {
             6 | 7 => self.heartbeat(n),
             8 => self.leave(n),
             9 => {
-                // The process dies: nobody hears what it waits for.
+                // The client crashes, so the responses to its pending requests are lost.
                 self.lives[n] += 1;
                 let instance = self.clients[n].instance.clone();
                 self.clients[n] = Client {
@@ -127,7 +127,7 @@ impl World {
 
     fn pass(&mut self, ms: u64) {
         let end = self.scene.now.mono_ms + ms;
-        // One deadline at a time, so that the age of what waits is looked at in between.
+        // Fire one deadline at a time, to check the age of pending requests in between.
         while let Some(at) = self.scene.group.next_deadline().filter(|at| *at <= end) {
             let wait = at.saturating_sub(self.scene.now.mono_ms);
             self.scene.wait(wait);
@@ -219,7 +219,7 @@ impl World {
     fn leave(&mut self, n: usize) {
         let client = &self.clients[n];
         let leaving = match &client.instance {
-            // An operator.
+            // An operator removes the member by its instance ID.
             Some(instance) if self.rng.below(2) == 0 => leaving("", Some(instance)),
             instance => leaving(&client.member_id, instance.as_deref()),
         };
@@ -319,7 +319,7 @@ impl World {
         assert_eq!(distinct.len(), instances.len(), "an instance id twice");
         let ids: BTreeSet<_> = described.members.iter().map(|m| &m.member_id).collect();
         assert_eq!(ids.len(), described.members.len(), "a member id twice");
-        // Those of a first join phase may be gone before it ends.
+        // All members may leave before the initial join phase ends.
         let may_be_empty = matches!(
             group.state(),
             ClassicState::Empty | ClassicState::PreparingRebalance
@@ -339,7 +339,7 @@ impl World {
         assert_eq!(group.next_deadline().is_none(), idle, "{:?}", group.state());
     }
 
-    /// Everyone is silent: whatever waits is answered, and the group becomes empty by itself.
+    /// With no further requests, every pending one gets a response and the group becomes empty.
     fn fall_silent(&mut self) {
         self.pass(600_000);
         assert_eq!(self.scene.group.state(), ClassicState::Empty);
@@ -364,6 +364,6 @@ fn whatever_members_do_the_group_keeps_its_promises() {
         generations += i64::from(world.generation);
         shared += world.owners.len();
     }
-    // The sequences reach what they are to reach.
+    // The runs must have completed rebalances and assigned partitions.
     assert!(generations > 0 && shared > 0, "{generations} {shared}");
 }

@@ -249,7 +249,7 @@ impl ClassicGroup {
         self.timers.cancel(TimerKey::Session(id));
     }
 
-    /// Rejects a member's parked requests with `error`. A JoinGroup response carries the ID `told`.
+    /// Rejects a member's parked requests with `error`. A JoinGroup response carries the given ID.
     pub(super) fn refuse_parked(
         &mut self,
         id: &MemberId,

@@ -1,10 +1,10 @@
-//! A group on a stage: what tests do with it, and the time.
+//! Test fixture: a classic group with a manual clock, and request builders.
 
 use bytes::Bytes;
 
 use super::*;
 
-/// A group with its clock and everything that it answered.
+/// A group with its configuration and clock.
 #[derive(Debug, Clone)]
 pub(super) struct Scene {
     pub(super) group: ClassicGroup,
@@ -27,13 +27,13 @@ impl Scene {
         }
     }
 
-    /// Lets time pass without anyone being called.
+    /// Advances the clock without firing timers.
     pub(super) fn wait(&mut self, ms: u64) {
         self.now.mono_ms += ms;
         self.now.wall_ms += i64::try_from(ms).unwrap();
     }
 
-    /// Lets time pass, and calls the group at each of its deadlines.
+    /// Advances the clock, and fires each timer at its deadline.
     pub(super) fn pass(&mut self, ms: u64) -> Effects {
         let end = self.now.mono_ms + ms;
         let mut all = Effects::default();
@@ -56,7 +56,7 @@ impl Scene {
         self.group.join(&self.config, join, &mut unique, self.now)
     }
 
-    /// The member id of a join that is refused with one, or that waits as the newest member.
+    /// Joins without the `MEMBER_ID_REQUIRED (79)` round trip. Panics unless the request is parked.
     pub(super) fn join_v2(&mut self, join: Join) -> (Token, Effects) {
         let join = Join {
             requires_member_id: false,
@@ -105,7 +105,7 @@ pub(super) fn caller<'a>(member_id: &'a str, instance_id: Option<&'a str>) -> Ca
     }
 }
 
-/// A JoinGroup v9 of a consumer of topic `t`, range before roundrobin.
+/// A JoinGroup v9 from a consumer of topic `t` that prefers range to roundrobin.
 pub(super) fn member(member_id: &str) -> Join {
     Join {
         member_id: member_id.into(),
@@ -122,7 +122,7 @@ pub(super) fn member(member_id: &str) -> Join {
     }
 }
 
-/// The same of a static member.
+/// Like `member`, with a group instance ID.
 pub(super) fn fixed(member_id: &str, instance_id: &str) -> Join {
     Join {
         instance_id: Some(instance_id.into()),

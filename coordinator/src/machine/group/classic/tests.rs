@@ -19,7 +19,7 @@ fn synced(effects: &Effects, token: Token) -> &SyncReply {
     found.unwrap_or_else(|| panic!("{token:?} not answered: {effects:?}"))
 }
 
-/// A stable group of `c-1`, which leads, and `c-2`.
+/// A stable group with the leader `c-1` and the follower `c-2`.
 fn stable() -> Scene {
     let mut scene = Scene::new();
     drop(scene.join_v2(member("")));
@@ -59,7 +59,7 @@ fn the_initial_delay_is_extended_while_members_arrive_and_no_longer() {
         ..member("")
     });
     let mut last = first;
-    // A member every 2 s: 3 s, 3 s more, and the 1 s that is left of the rebalance timeout.
+    // A member joins every 2 s. The delays are 3 s, 3 s, and the rebalance timeout's last 1 s.
     for _ in 0..3 {
         assert!(scene.pass(2_000).answers.is_empty());
         last = scene
@@ -105,7 +105,7 @@ fn who_does_not_come_back_is_removed_and_a_static_member_is_kept() {
     drop(scene.pass(6_000));
     drop(scene.sync("i-2", 1, &[]));
     drop(scene.sync("c-1", 1, &[]));
-    // A third one comes; the other two are silent.
+    // A third member joins, and the other two do not rejoin.
     let (third, _) = scene.join_v2(member(""));
     assert!(scene.pass(59_999).answers.is_empty());
     let effects = scene.pass(1);
@@ -187,8 +187,8 @@ fn g08_a_static_member_comes_back_without_a_rebalance() {
     assert_eq!(&reply.assignment[..], b"a", "it goes on with what it had");
 }
 
-/// Kafka would know the member; here a client that repeats a commit of before the restart would end
-/// for good.
+/// Kafka would still know the member. Here, `FENCED_INSTANCE_ID (82)` would be fatal to a client
+/// that retries a commit from before the restart.
 #[test]
 fn the_id_that_a_static_member_had_before_this_process_is_unknown_and_not_fenced() {
     let mut scene = Scene::new();
@@ -210,7 +210,7 @@ fn the_id_that_a_static_member_had_before_this_process_is_unknown_and_not_fenced
         [Err(GroupError::UnknownMemberId); 3]
     );
     assert_eq!(old(&mut scene, "i-1"), [Ok(()); 3]);
-    // Who took its place in this process fences it.
+    // Once this process has replaced the member, all its older IDs are fenced.
     drop(scene.join(fixed("", "i")));
     for id in ["i-0", "i-1"] {
         assert_eq!(old(&mut scene, id), [Err(GroupError::FencedInstanceId); 3]);
@@ -297,7 +297,7 @@ fn the_most_voted_protocol_wins_among_those_that_all_have() {
     let effects = scene.pass(60_000);
     for answer in &effects.answers {
         if let Answer::Join(_, Ok(joined)) = answer {
-            // `a` is not everyone's; `b` and `c` have two votes each, and the leader prefers `b`.
+            // Not all support `a`. `b` and `c` have two votes each, and the leader prefers `b`.
             assert_eq!(joined.protocol_name.as_deref(), Some("b"));
         }
     }
@@ -415,7 +415,7 @@ fn members_of_a_group_take_no_more_than_they_may() {
         2,
         "the leader is told of those that fit"
     );
-    // One that is there may not grow beyond it, and stays as it was.
+    // An existing member cannot grow past the limit either, and keeps its old metadata.
     let before = scene.group.bytes();
     full(&mut scene, with_metadata("c-2", 90_000));
     assert_eq!(scene.group.bytes(), before);

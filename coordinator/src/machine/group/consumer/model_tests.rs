@@ -202,7 +202,7 @@ impl Model {
         let held = group.roster.members.values().flat_map(|it| it.holds());
         assert_eq!(held.count(), group.held.len(), "a partition has two owners");
         for (n, client) in self.clients.iter().enumerate() {
-            // It uses nothing that the coordinator could give to another.
+            // A client uses no partition that the coordinator could assign to another member.
             if let Some(member) = group.roster.members.get(&client.id(n)) {
                 let mut used = client
                     .owned

@@ -58,7 +58,7 @@ pub(super) fn seeded(cases: u32) -> ProptestConfig {
     }
 }
 
-/// `wants` has a bit for each topic.
+/// Each member is a bitmask of its subscribed topics, and its current target.
 fn assign(by: Assignor, counts: &[u32], members: &[(u8, Partitions)]) -> Vec<Partitions> {
     let (mut input, mut places) = (Input::default(), BTreeMap::new());
     for (wants, target) in members {

@@ -403,7 +403,7 @@ impl OffsetBook {
         })
     }
 
-    /// Reads a partition's durable offset. `standing` checks that its topic still exists.
+    /// Reads a partition's durable offset. The closure checks that its topic still exists.
     pub fn fetch(
         &self,
         topic: &str,

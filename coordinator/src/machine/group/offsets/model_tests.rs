@@ -1,4 +1,4 @@
-//! Random lives of a book against a map without cleverness, with crashes and failed writes.
+//! Compares `OffsetBook` with a simple model under random changes, crashes and failed writes.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ type Key = (String, i32);
 /// Offset and commit number.
 type Numbered = (i64, u64);
 
-/// What a file would hold: each step is applied to a copy of it, and copied over when durable.
+/// The expected table. Steps change one copy, which replaces the durable copy on a write.
 #[derive(Debug, Clone, PartialEq, Default)]
 struct Model {
     committed: BTreeMap<Key, Numbered>,
@@ -28,18 +28,18 @@ enum Step {
     Stage(u8, u8, u8, i64),
     /// Producer; commit; whether the number is that of the open transaction or the one before.
     Decide(u8, bool, bool),
-    /// An offset of the last decided transaction of a producer, which comes late.
+    /// A late TxnOffsetCommit for a producer's last decided transaction.
     Late(u8, u8, u8),
     Delete(u8, u8),
     Purge(u8),
     DeleteGroup,
-    /// The write happens.
+    /// A write succeeds.
     Write,
-    /// It does not, for sure.
+    /// A write definitely fails.
     Fail,
-    /// It may have: which it was.
+    /// A write has an unknown outcome. The flag is whether it was applied.
     Unknown(bool),
-    /// The process dies; a write that was under way may have happened.
+    /// The process crashes. The flag is whether the write in flight was applied.
     Crash(bool),
 }
 
@@ -95,7 +95,7 @@ impl Model {
         self.applied.insert(producer, txn_seq);
     }
 
-    /// What a table amounts to.
+    /// Converts a real table for comparison.
     fn of(table: &OffsetTable) -> Self {
         let mut model = Self {
             seq: table.next_seq(),
@@ -126,7 +126,7 @@ impl Model {
     }
 }
 
-/// A book, the file behind it, and what both should be.
+/// The book under test, its simulated file, and the expected state of both.
 #[derive(Debug, Default)]
 struct Life {
     book: OffsetBook,
@@ -209,7 +209,7 @@ impl Life {
         }
     }
 
-    /// What a producer's last decided transaction stages is refused.
+    /// Checks that staging offsets for the producer's last decided transaction is rejected.
     fn late(&mut self, n: u8, t: u8, p: u8) {
         let txn_seq = self.txns[usize::from(n)];
         if txn_seq > 0 {
@@ -256,7 +256,7 @@ impl Life {
             }
             _ => {}
         }
-        // A producer begins its next transaction when the one before is decided for good.
+        // A producer begins its next transaction once the previous decision is durable.
         for (producer, last) in (0_i64..).zip(&mut self.txns) {
             let decided = self.durable.applied.get(&producer).copied().unwrap_or(0);
             *last = (*last).max(decided);
@@ -298,7 +298,6 @@ impl Life {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
-    /// A failing case prints its seed and shrinks to its shortest life.
     #[test]
     fn a_book_is_what_its_file_says(steps in proptest::collection::vec(step(), 1..60)) {
         let mut life = Life::default();

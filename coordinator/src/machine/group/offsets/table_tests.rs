@@ -1,4 +1,4 @@
-//! Rules of single changes: commit numbers, transactions, retention, topics that went.
+//! Individual offset changes: commit numbers, transactions, retention and deleted topics.
 
 use std::collections::BTreeSet;
 
@@ -116,7 +116,7 @@ fn after_a_write_of_unknown_outcome_the_file_is_read_and_written_again() {
     assert!(book.must_read() && book.image().is_none());
     let refused = book.commit(vec![new("t", 0, 6)], &facts(9));
     assert_eq!(refused, Err(PrepareError::Unsettled));
-    // It had happened.
+    // The file shows that the write was applied.
     book.reloaded(OffsetTable::clone(&image.table));
     assert!(!book.is_settled());
     let again = book.image().unwrap();
@@ -140,13 +140,13 @@ fn staged_offsets_are_unstable_and_win_only_over_earlier_commits() {
     write(&mut book);
     assert_eq!(committed(&book, "t", 0, true), Some(-88));
     assert_eq!(committed(&book, "t", 0, false), Some(5));
-    // Later than what is staged of partition 0.
+    // This commit is newer than the staged offset of partition 0.
     book.commit(vec![new("t", 0, 9)], &facts(9)).unwrap();
     let decided = book.decide(end(7, 0, 1, true), 20).unwrap();
     write(&mut book);
     assert_eq!(committed(&book, "t", 0, true), Some(9));
     assert_eq!(committed(&book, "t", 1, true), Some(8));
-    // A repeat changes nothing, also after another commit.
+    // A duplicate decision changes nothing, even after another commit.
     book.commit(vec![new("t", 1, 2)], &facts(9)).unwrap();
     write(&mut book);
     let again = book.decide(end(7, 0, 1, true), 20).unwrap();
@@ -156,7 +156,7 @@ fn staged_offsets_are_unstable_and_win_only_over_earlier_commits() {
     ));
     assert!(book.image().is_none());
     assert_eq!(committed(&book, "t", 1, true), Some(2));
-    // Of a transaction that has ended nothing is staged any more.
+    // A transaction that has ended cannot stage more offsets.
     assert_eq!(stage(&mut book, 1, 3, 1), Err(StageError::Decided));
     assert!(stage(&mut book, 1, 3, 2).is_ok());
     let earlier = stage(&mut book, 1, 3, 3);
@@ -165,7 +165,7 @@ fn staged_offsets_are_unstable_and_win_only_over_earlier_commits() {
         book.decide(end(7, 0, 3, true), 20),
         Ok(Decided::EarlierOpen)
     );
-    // An abort drops.
+    // An abort drops the staged offsets.
     book.decide(end(7, 0, 2, false), 20).unwrap();
     write(&mut book);
     assert_eq!(committed(&book, "t", 1, true), Some(2));
@@ -180,8 +180,8 @@ fn a_later_epoch_of_the_producer_fences_what_is_staged() {
     assert_eq!(old, Err(StageError::StaleEpoch));
 }
 
-/// The slot of a transactional id is repaired from an older file: its epoch is raised, from 5 to 9,
-/// and its number may be, or is counted again.
+/// A transaction slot is repaired from an older file. The producer epoch rises from 5 to 9, and
+/// transaction numbers may be skipped or reused.
 #[test]
 fn what_was_staged_before_a_repair_is_dropped_by_what_comes_later() {
     let before = || {
@@ -192,7 +192,7 @@ fn what_was_staged_before_a_repair_is_dropped_by_what_comes_later() {
         write(&mut book);
         book
     };
-    // To the number of the old one, to a lower and to a higher one.
+    // The new transaction's number is equal to, lower than or higher than the old one's.
     for number in [11, 8, 21] {
         let mut book = before();
         book.stage(&txn(7, 9, number), vec![new("t", 1, 5)], &NOBODY)
@@ -204,13 +204,13 @@ fn what_was_staged_before_a_repair_is_dropped_by_what_comes_later() {
         write(&mut book);
         assert_eq!(committed(&book, "t", 0, true), None, "{number}");
         assert_eq!(committed(&book, "t", 1, true), Some(5), "{number}");
-        // What comes late of before.
+        // A late request from before the repair.
         let late = book.stage(&txn(7, 5, 11), vec![new("t", 0, 100)], &NOBODY);
         assert_eq!(late, Err(StageError::Decided), "{number}");
         let next = book.stage(&txn(7, 10, number + 1), vec![new("t", 0, 6)], &NOBODY);
         assert!(next.is_ok(), "{number}");
     }
-    // One that has the group, and stages nothing.
+    // The new transaction includes the group but stages no offsets.
     for number in [11, 8, 21] {
         let mut book = before();
         let decided = book.decide(end(7, 9, number, true), 20);
@@ -311,15 +311,15 @@ fn expiry_follows_the_group() {
     );
     assert!(keys(&book, 9000, Retention::Stable(None)).is_empty());
     assert!(keys(&book, 9000, Retention::Changing).is_empty());
-    // Not while a transaction is open.
+    // An offset does not expire while an open transaction has staged one for its partition.
     book.stage(&txn(7, 0, 1), vec![new("t", 0, 6)], &NOBODY)
         .unwrap();
     assert_eq!(keys(&book, 9000, simple), ["u"]);
     book.decide(end(7, 0, 1, false), 9000).unwrap();
-    // With the last offset of a group without members the group goes.
+    // A group without members is deleted along with its last offset.
     assert!(book.expire(9000, 100, simple).unwrap().is_some());
     write(&mut book);
-    // Of the group nothing is left but the decision.
+    // Only the transaction decision remains.
     assert!(book.is_blank() && book.remembers());
     assert_eq!(book.expire(9000, 100, simple), Ok(None));
 }
@@ -358,7 +358,7 @@ fn members_are_remembered() {
     };
     assert!(book.note_membership(&empty).is_some());
     assert_eq!(book.ahead().empty_since_ms(), Some(77));
-    // A commit of somebody else, who knows of no members, forgets nothing.
+    // A commit with unknown membership keeps the stored summary.
     book.commit(vec![new("t", 0, 6)], &facts(80)).unwrap();
     assert_eq!(book.ahead().empty_since_ms(), Some(77));
     assert_eq!(book.ahead().protocol_type().map(|p| &**p), Some("consumer"));
@@ -366,7 +366,7 @@ fn members_are_remembered() {
 
 #[test]
 fn a_group_that_no_file_can_take_is_refused() {
-    // Six bytes each in the file.
+    // Each character takes six bytes as a JSON escape.
     let metadata: Arc<str> = "\u{1}".repeat((1 << 20) / 6).into();
     let long = |n: i32| NewOffset {
         metadata: metadata.clone(),
@@ -421,7 +421,7 @@ fn a_group_with_members_is_there_without_offsets() {
     write(&mut book);
     assert!(!book.is_blank());
     assert!(book.begin(&members).is_none(), "written once");
-    // It is gone with its members, at the next look.
+    // The first retention check after the last member leaves deletes the group.
     assert_eq!(book.expire(9, 1_000, Retention::Changing), Ok(None));
     assert_eq!(book.expire(9, 1_000, Retention::Stable(None)), Ok(None));
     let gone = book.expire(9, 1_000, Retention::EmptySince(9)).unwrap();
@@ -430,7 +430,7 @@ fn a_group_with_members_is_there_without_offsets() {
     assert!(book.is_blank() && book.durable().is_deleted());
     let empty = book.expire(9, 1_000, Retention::EmptySince(9));
     assert_eq!(empty, Ok(None), "deleted once");
-    // A deleted group begins anew.
+    // A deleted group can be recreated.
     assert!(book.begin(&members).is_some());
     write(&mut book);
     assert!(!book.durable().is_deleted() && !book.is_blank());
@@ -440,7 +440,7 @@ fn a_group_with_members_is_there_without_offsets() {
 fn what_was_staged_fits_when_it_is_committed() {
     let mut book = OffsetBook::default();
     let rest = NewOffset {
-        // Six bytes each in the file.
+        // Each character takes six bytes as a JSON escape.
         metadata: "\u{1}".repeat((BYTES_MAX - 8_192) / 6).into(),
         ..new("t", 0, 1)
     };
@@ -459,7 +459,7 @@ fn what_was_staged_fits_when_it_is_committed() {
                 refused += 1;
             }
         }
-        // With something staged, and with nothing.
+        // The decision fits whether or not the offset was staged.
         for commit in [true, false] {
             let decided = full.clone().decide(end(7, 0, 1, commit), 9);
             assert!(decided.is_ok(), "{filling} {commit}: {decided:?}");
@@ -474,7 +474,7 @@ fn a_decision_is_remembered_by_a_group_that_is_not_there() {
     let mut deleted = OffsetBook::default();
     deleted.commit(vec![new("t", 0, 5)], &facts).unwrap();
     deleted.delete_group().unwrap();
-    // One that was staged before the group went.
+    // A group that was deleted while it had staged offsets.
     let mut staged = OffsetBook::default();
     staged
         .stage(&txn(7, 0, 1), vec![new("t", 0, 5)], &NOBODY)
@@ -485,11 +485,11 @@ fn a_decision_is_remembered_by_a_group_that_is_not_there() {
         assert!(book.is_blank() && !book.remembers());
         book.decide(end(7, 0, 1, false), 100).unwrap();
         write(&mut book);
-        // There is still no group to be seen.
+        // The group still appears not to exist.
         assert!(book.is_blank() && book.remembers());
         let late = book.stage(&txn(7, 0, 1), vec![new("t", 0, 5)], &NOBODY);
         assert_eq!(late, Err(StageError::Decided));
-        // Nor does it forget because it is deleted once more, or for the first time.
+        // The decision also survives recreating and deleting the group.
         book.commit(vec![new("t", 0, 6)], &facts).unwrap();
         book.delete_group().unwrap();
         write(&mut book);
