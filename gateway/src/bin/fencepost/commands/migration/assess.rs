@@ -41,7 +41,7 @@ const BROKER_KEYS: [&str; 11] = [
 ];
 const METADATA_LIMIT: &str = "offset.metadata.max.bytes";
 const SECURITY_DISABLED: i16 = 54;
-/// The largest batch that every store takes.
+/// The largest batch that every store accepts.
 const BATCH_LEN_ANYWHERE: usize = 16 << 20;
 const BATCH_LIMITS: &str =
     "the default store takes batches of up to 64 MiB; layout=kv, PostgreSQL and S3 take 16 MiB";
@@ -63,10 +63,10 @@ pub(crate) struct Assess {
     reporting: Reporting,
 }
 
-/// Levels with their reasons.
+/// The severity and explanation of each finding of a check.
 type Found = Result<Vec<(Level, String)>, Failure>;
 
-/// Adds what a check found. What could not be read is unknown.
+/// Adds the findings of a check. A check that failed is reported as `Level::Unknown`.
 fn add(report: &mut Report, subject: &str, check: &'static str, found: Found) {
     for (level, why) in found.unwrap_or_else(|why| vec![(Level::Unknown, why.to_string())]) {
         report.add(level, subject, check, why);
@@ -387,7 +387,7 @@ async fn records(
         );
         found.extend(finding.map(|(level, why)| (level, format!("partition {partition} {why}"))));
         if is_unreadable {
-            // Each further partition might take as long.
+            // Each further partition might also wait for the full timeout.
             break;
         }
     }
@@ -425,7 +425,7 @@ async fn first_batches(
     Ok(Bytes::new())
 }
 
-/// Why the first of these batches might not be copied.
+/// A finding if the first batch is invalid, or too large for some stores.
 fn obstacle(mut records: Bytes) -> Option<(Level, String)> {
     let len = match split(&mut records) {
         Ok(batch) => batch?.bytes().len(),

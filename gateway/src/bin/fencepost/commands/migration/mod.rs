@@ -1,4 +1,4 @@
-//! The commands that test and perform a move from another Kafka cluster, and what they share.
+//! The commands that test and perform a migration from another Kafka cluster, and their helpers.
 
 mod assess;
 mod drill;
@@ -19,7 +19,7 @@ use crate::output::Failure;
 
 /// Pairs of connections that copy or compare at the same time.
 const WORKERS: usize = 4;
-/// The default of `--timeout`. It outlasts a failover.
+/// The default of `--timeout`, long enough for a failover.
 const TIMEOUT_MS: u64 = 30_000;
 
 /// Here exit code 4 means inconclusive, so a timeout counts as unreachable.
@@ -30,7 +30,7 @@ fn timeout_as_unreachable(failure: Failure) -> Failure {
     }
 }
 
-/// For a check that could not be completed. Exit code 1 is kept for findings.
+/// Maps the error of a check that could not be completed. Exit code 1 is reserved for findings.
 fn incomplete(failure: Failure) -> Failure {
     match failure {
         Failure::Refused(why) => Failure::Inconclusive(why),

@@ -1,4 +1,4 @@
-//! Translates the topic configs of a source cluster into those of Fencepost: pure.
+//! Pure translation of a source cluster's topic configs into those of Fencepost.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ pub(super) type Configs = BTreeMap<String, String>;
 const UNLIMITED: &str = "9223372036854775807";
 /// Every source must report these.
 const REQUIRED: [&str; 2] = ["cleanup.policy", "retention.ms"];
-/// With the target's default for one of these, it could delete records that the source keeps.
+/// If one of these fell back to its default, the target could delete records that the source keeps.
 const RETENTION: [&str; 5] = [
     "cleanup.policy",
     "retention.ms",

@@ -28,7 +28,7 @@ enum Kind {
     Html,
 }
 
-/// The gravest comes first.
+/// The severity of a finding, most severe first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Level {
     Fail,
@@ -37,7 +37,7 @@ pub(super) enum Level {
     Pass,
 }
 
-/// A command's word for each [`Level`].
+/// A command's label for each [`Level`].
 pub(super) type Words = [&'static str; 4];
 
 #[derive(Debug, Default, Serialize)]

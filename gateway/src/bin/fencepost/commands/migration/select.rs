@@ -1,4 +1,4 @@
-//! Which topics and groups a command is about.
+//! Selects topics and groups with `--topics` and `--groups`.
 
 use std::collections::BTreeMap;
 
@@ -74,7 +74,7 @@ impl Selection {
         names.filter(wanted).cloned().collect()
     }
 
-    /// The same, after checking that every pattern matches something.
+    /// The matching topics. Fails if a topic or group pattern matches nothing.
     pub(super) async fn checked(&self, remote: &mut Remote) -> Result<Vec<String>, Failure> {
         let topics = self.matching(&remote.cluster);
         if let Some(patterns) = &self.topics {
@@ -88,7 +88,7 @@ impl Selection {
         Ok(topics)
     }
 
-    /// The same, if there must be a topic.
+    /// The matching topics. Fails if there are none, or if a pattern matches nothing.
     pub(super) async fn required(&self, remote: &mut Remote) -> Result<Vec<String>, Failure> {
         let topics = self.checked(remote).await?;
         if topics.is_empty() {

@@ -1,5 +1,5 @@
-//! Experiments on a file system. Each changes files through one mount and reads them through the
-//! other, which has looked at them before and may have cached them.
+//! File system probes. Each changes files through one mount and reads them through the other, which
+//! has accessed them before and may have cached them.
 
 use std::sync::Barrier;
 use std::time::Duration;
@@ -9,9 +9,9 @@ use store_adapter::volume::{Volume, VolumeError, VolumePath, block_on};
 
 use crate::commands::health::{Checked, State};
 
-/// How often each experiment is repeated.
+/// How often each probe is repeated.
 const ROUNDS: u32 = 100;
-/// Longer than a tick of a Linux server's file times.
+/// Longer than the granularity of file timestamps on a Linux server.
 const TICK: Duration = Duration::from_millis(20);
 
 /// Whether the guarantee held.
@@ -25,7 +25,7 @@ struct Lab<'a> {
 
 type Probe<'a> = fn(&Lab<'a>, &VolumePath) -> Outcome;
 
-/// Each experiment's name, and how serious its failure is and what it means.
+/// Each probe's name and function, and the severity and message of its failure.
 fn probes<'a>() -> [(&'static str, Probe<'a>, State, &'static str); 9] {
     [
         (
@@ -86,7 +86,7 @@ fn probes<'a>() -> [(&'static str, Probe<'a>, State, &'static str); 9] {
     ]
 }
 
-/// Runs every experiment in a new directory, and removes it.
+/// Runs every probe in a new directory, and removes it.
 pub(super) fn run(own: &dyn Volume, other: &dyn Volume) -> Result<Vec<Checked>, VolumeError> {
     // Brokers ignore names that begin with a tilde.
     let dir = VolumePath::root().join(&format!("~check-{}", getrandom::u64().unwrap_or(0)));
@@ -176,7 +176,7 @@ impl Lab<'_> {
         self.reads(path, "newer")
     }
 
-    /// A journal file is replaced while it is open, and the assignment while others poll it.
+    /// Brokers replace a journal file while it is open, and `assignment.json` while others poll it.
     #[allow(clippy::disallowed_methods, reason = "a race needs real threads")]
     fn replace_open(&self, path: &VolumePath) -> Outcome {
         self.write(path, "old")?;
@@ -198,8 +198,8 @@ impl Lab<'_> {
         })
     }
 
-    /// Heartbeats are overwritten. NFS 3 notices a change by the file's times, so it may miss one
-    /// that follows another within a tick, but must show the next.
+    /// Heartbeats are overwritten in place. NFSv3 detects a change by the file's timestamps, so it
+    /// may miss a second write within one timestamp tick, but must show the next.
     #[allow(clippy::disallowed_methods, reason = "waits for the server's clock")]
     fn overwrite(&self, path: &VolumePath) -> Outcome {
         let shows = |content: &'static str| {

@@ -54,7 +54,7 @@ fn parse(text: &str, delimiter: Option<&str>) -> Result<Vec<Record>, &'static st
     if text.contains('\0') {
         return Err("the file contains NUL bytes; save it as UTF-8 text");
     }
-    // Files that were joined keep their byte order marks.
+    // Concatenated files can have a byte order mark at the start of any line.
     let lines = text.split(['\n', '\r']);
     let lines = lines.map(|line| line.trim_start_matches('\u{feff}'));
     let record = |line: &str| match delimiter.and_then(|it| line.split_once(it)) {

@@ -6,8 +6,8 @@ use std::path::Path;
 
 use serde_json::Value;
 
-/// Advice for an application that hangs after a lost connection. The broker logs the software of
-/// each client that meets a fault.
+/// Advice for an application that hangs after a lost connection. The broker logs the software name
+/// and version of each client that triggers a fault.
 pub(super) fn hang_after_disconnect(broker_log: &Path) -> Option<String> {
     let lines = BufReader::new(File::open(broker_log).ok()?).lines();
     let software = lines.map_while(Result::ok).find_map(|line| {
@@ -22,7 +22,7 @@ pub(super) fn hang_after_disconnect(broker_log: &Path) -> Option<String> {
     ))
 }
 
-/// A binding reports either the version of librdkafka, or its own followed by that.
+/// A binding reports librdkafka's version, either alone or after its own version.
 fn is_librdkafka_2_16(software: &str) -> bool {
     let (name, version) = software.split_once(' ').unwrap_or_default();
     let version = version.rsplit("rdkafka-").next().unwrap_or_default();

@@ -75,7 +75,7 @@ impl Drill {
     pub(crate) async fn run(self) -> Result<String, Failure> {
         self.reporting.begin()?;
         let mut signals = EverySignal::new().map_err(|it| Failure::Inconclusive(it.to_string()))?;
-        // Dropping a run ends its processes.
+        // Dropping a run kills its processes.
         let report = tokio::select! {
             report = Box::pin(self.all()) => report.map_err(incomplete)?,
             signal = signals.next() => {

@@ -19,9 +19,9 @@ pub(super) enum Compare {
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Output {
-    /// By the hash of topic, key and value: how often it occurs, and a description.
+    /// The count and description of each record, keyed by the hash of its topic, key and value.
     records: BTreeMap<u128, (u64, String)>,
-    /// For [`Compare::LastPerKey`], the record that each key has.
+    /// For [`Compare::LastPerKey`], the hash of each key's latest record.
     latest: BTreeMap<u128, u128>,
 }
 

@@ -36,7 +36,7 @@ impl Preset {
             .unwrap_or_default()
     }
 
-    /// The verdict on the right output, if the preset has taken effect.
+    /// The verdict if the preset took effect and the output is correct.
     pub(super) fn passed(self) -> (Level, String) {
         let effect = match self {
             Self::LostProduceResponse => "a Produce response was lost",
@@ -71,8 +71,8 @@ impl Preset {
         }
     }
 
-    /// The rules for the admin API. Those with a victim fire until it is stopped, so that a
-    /// retry cannot slip through.
+    /// The fault rules for the admin API. If the preset has a victim, they keep firing until that
+    /// process is stopped, so that a retry cannot succeed first.
     pub(super) fn rules(self) -> Vec<Value> {
         let commits = &["EndTxn", "OffsetCommit"][..];
         let offset_commits = &["OffsetCommit", "TxnOffsetCommit"][..];

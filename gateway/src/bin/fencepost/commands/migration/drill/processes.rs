@@ -123,7 +123,7 @@ impl Process {
             .args(words)
             .env("DRILL_INSTANCE", instance.to_string())
             .env("KAFKA_BOOTSTRAP_SERVERS", bootstrap);
-        // Its input stays open, because some applications run until it ends.
+        // Keep stdin open, because some applications exit at end of input.
         command
             .stdin(Stdio::piped())
             .stdout(log.try_clone()?)

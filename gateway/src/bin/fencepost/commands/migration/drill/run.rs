@@ -23,7 +23,7 @@ use crate::commands::migration::{TIMEOUT_MS, counted, select};
 use crate::output::Failure;
 
 pub(super) const POLL: Duration = Duration::from_millis(50);
-/// Restarts of an application that exits without any progress in between.
+/// Maximum restarts of an application that keeps exiting without making progress.
 const RESTARTS_MAX: u32 = 5;
 const NOT_FIRED: &str = "the application sent no request that it applies to";
 
@@ -39,7 +39,7 @@ pub(super) struct Run<'a> {
     pub(super) remote: Remote,
     /// The preset, from when it is injected until it has fired.
     armed: Option<Preset>,
-    /// The verdict if the output is right.
+    /// The verdict to report if the output is correct.
     pub(super) verdict: (Level, String),
     restarts: u32,
     /// Declared last, so that it is removed after the processes have ended.
@@ -49,13 +49,13 @@ pub(super) struct Run<'a> {
 pub(super) struct Ended {
     /// The output, or why the application did not finish.
     pub(super) output: Result<Output, String>,
-    /// The verdict if the output is right.
+    /// The verdict to report if the output is correct.
     pub(super) verdict: (Level, String),
     dir: TempDir,
 }
 
 impl Ended {
-    /// Keeps the logs, and says where they are.
+    /// Keeps the logs on disk, and returns a sentence with their location.
     pub(super) fn keep(self) -> String {
         let dir = self.dir.keep();
         std::fs::remove_dir_all(dir.join(BROKER_DATA)).unwrap_or_default();
@@ -63,7 +63,7 @@ impl Ended {
     }
 }
 
-/// What shows progress: the partitions' bounds, and the offsets of groups.
+/// The state that is polled to detect progress: partition bounds and committed offsets.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct State {
     bounds: BTreeMap<Place, Bounds>,
@@ -134,8 +134,8 @@ impl<'a> Run<'a> {
         self.remote.refresh().await?;
         self.start_instance(0)?;
         let slices = &self.input.slices;
-        // Not the first slice if there are others, so that the application has state to lose. A
-        // rebalance leaves a slice for the new assignment.
+        // Inject after the first slice if possible, so that the application has state to lose. A
+        // rebalance leaves one slice for the new assignment.
         let last = SLICES - 1 - usize::from(preset == Some(Preset::Rebalance));
         let faulty =
             (1 + usize::try_from(self.drill.seed % last as u64).unwrap_or(0)).min(slices.len() - 1);
@@ -184,7 +184,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// A request that a stopped instance sent last must still meet the fault.
+    /// Waits first, so that a stopped instance's in-flight request still triggers the fault.
     pub(super) async fn remove_faults_after_last_request(&self) -> Result<(), Failure> {
         self.remote.client.pause(POLL * 4).await;
         self.remove_faults().await
@@ -200,7 +200,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// Waits until all input is processed and nothing has changed for `quiet`. Returns why not.
+    /// Waits until all input is processed and the state is stable for `quiet`. `Some` if stuck.
     async fn wait(&mut self, quiet: Duration) -> Result<Option<String>, Failure> {
         let clock = self.remote.client.fork();
         let (mut last, mut changed, mut advanced) =
@@ -211,7 +211,7 @@ impl<'a> Run<'a> {
                 advanced = clock.monotonic();
             }
             let (state, now) = (self.state().await?, clock.monotonic());
-            // Output alone is no progress: an application may write and abort for ever.
+            // Output alone is not progress: an application may write and abort forever.
             if state.committed != last.committed {
                 (advanced, self.restarts) = (now, 0);
             }
@@ -242,7 +242,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Restarts the instances that have exited. Returns why it gives up.
+    /// Restarts the instances that have exited. Returns an error message at the restart limit.
     async fn restart_ended(&mut self) -> Result<Option<String>, Failure> {
         for instance in 0..self.instances.len() {
             let Some(status) = self.instances[instance].as_mut().and_then(Process::ended) else {
@@ -301,7 +301,7 @@ impl<'a> Run<'a> {
                 *lowest = it.offset.min(*lowest);
             }
         }
-        // After the offsets, so that the output that they stand for is within the bounds.
+        // Read the bounds after the offsets, so that they include all output for those offsets.
         self.remote.refresh().await?;
         let places = self
             .remote
@@ -313,7 +313,7 @@ impl<'a> Run<'a> {
         })
     }
 
-    /// What the application has yet to finish.
+    /// Describes an open transaction or unprocessed input, if there is any.
     async fn pending(&mut self, state: &State) -> Option<String> {
         match state.bounds.iter().find(|(_, it)| it.stable < it.end) {
             Some(((topic, partition), _)) => {
@@ -340,7 +340,7 @@ impl<'a> Run<'a> {
                 from..if is_read { bounds.stable } else { 0 },
                 false,
             );
-            // Kafka Streams deletes repartition records meanwhile. The next poll sees that.
+            // Kafka Streams may purge repartition records during the read; the next poll retries.
             match unread.count().await {
                 Ok(0) => {}
                 Ok(count) => {

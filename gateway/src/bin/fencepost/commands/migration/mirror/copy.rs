@@ -17,7 +17,7 @@ use crate::client::remote::{Each, Fetched, OFFSET_OUT_OF_RANGE, Remote};
 use crate::client::topics::Place;
 use crate::output::Failure;
 
-/// How often a partition is fetched alone before its empty responses count against it.
+/// Empty single-partition fetches that are allowed before the timeout starts to run.
 const EMPTY_FETCHES_MAX: u32 = 3;
 
 /// The result of one fetch.
@@ -38,12 +38,12 @@ pub(super) struct Worker<'a> {
 }
 
 impl Copy {
-    /// The log, unless the copy has stopped or must be loaded again in the next round.
+    /// The target log, unless the copy has failed or must be reloaded in the next pass.
     fn going(&self) -> Option<Log> {
         self.log.filter(|_| self.stopped.is_none())
     }
 
-    /// Takes this partition's outcome. A failure stops the copy.
+    /// Removes this partition's result from `outcomes`. A failure stops the copy.
     fn take<T>(&mut self, outcomes: &mut Each<T>) -> Option<T> {
         let outcome = outcomes.remove(&self.place)?;
         outcome.map_err(|failure| self.fail(failure)).ok()
@@ -62,10 +62,10 @@ impl Copy {
 }
 
 impl Worker<'_> {
-    /// Copies up to the present high watermarks. Returns whether every partition got there.
+    /// Copies up to the current high watermarks. Returns whether every partition caught up.
     pub(super) async fn round(&mut self, mut copies: Vec<&mut Copy>) -> bool {
         let began_ms = self.source.client.now_ms();
-        // The target comes first, because another mirror may be advancing it.
+        // Read the target before the source, because another mirror may be advancing it.
         self.load(&mut copies).await;
         let mut goals = self
             .source
@@ -127,7 +127,7 @@ impl Worker<'_> {
             .update(|sum| sum.saturating_add(sign * left.max(0)));
     }
 
-    /// Reads from the target where the copies stand.
+    /// Reads the bounds and last batch of each target log that is not loaded yet.
     async fn load(&mut self, copies: &mut [&mut Copy]) {
         let mut copies: Vec<_> = copies
             .iter_mut()
@@ -158,7 +158,7 @@ impl Worker<'_> {
                 let Ok(Some(batch)) = split(&mut records.unwrap_or_default()) else {
                     continue;
                 };
-                // The target leaves out an empty batch when another follows it.
+                // The target omits an empty batch when another follows it.
                 if batch.header().last_offset() != end - 1 {
                     continue;
                 }
@@ -200,7 +200,7 @@ impl Worker<'_> {
                 continue;
             };
             if fetched.data.error_code == OFFSET_OUT_OF_RANGE {
-                // The bounds of the next round tell what happened.
+                // The next pass reads the bounds again and finds the cause.
                 self.count_left(copy, -1);
                 copy.log = None;
                 continue;

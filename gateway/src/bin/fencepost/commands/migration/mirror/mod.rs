@@ -33,7 +33,7 @@ use crate::output::{Failure, Format, NEXT_COMPLAINT, Row, complain, help, render
 use crate::signals::Signals;
 
 const ROUND_PAUSE: Duration = Duration::from_millis(200);
-/// Between two looks at topics, configs and groups while following.
+/// Interval between refreshes of topics, configs and group offsets with `--follow`.
 const SYNC_INTERVAL: Duration = Duration::from_secs(2);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -81,7 +81,7 @@ pub(crate) struct Mirror {
     format: Format,
 }
 
-/// What a run did to a topic.
+/// The result of a run for one topic.
 #[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Mirrored {
@@ -103,7 +103,7 @@ impl Row for Mirrored {
 #[derive(Debug, Default)]
 struct Progress {
     bytes: Cell<u64>,
-    /// Offsets that this round has yet to copy.
+    /// Number of offsets that the current pass has yet to copy.
     left: Cell<i64>,
 }
 
@@ -112,7 +112,7 @@ struct Run<'a> {
     arguments: &'a Mirror,
     source: Remote,
     target: Remote,
-    /// The selected topics, as of the last look.
+    /// The selected topics, as of the last refresh.
     topics: BTreeMap<String, Topic>,
     copies: BTreeMap<Place, Copy>,
     workers: Vec<Worker<'a>>,
@@ -196,7 +196,7 @@ impl Mirror {
     }
 }
 
-/// Whether a failure may end without a change to the command or the topics.
+/// Whether a retry may succeed without a change to the command or the topics.
 fn is_transient(failure: &Failure) -> bool {
     let known = (1..).map_while(|code| match ResponseError::try_from_code(code) {
         Some(ResponseError::Unknown(_)) => None,
@@ -241,7 +241,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Outlasts an outage of either cluster, however long.
+    /// Copies continuously, and retries through an outage of either cluster without a time limit.
     async fn follow(&mut self) -> Result<(), Failure> {
         let mut is_failing = false;
         loop {
@@ -276,7 +276,7 @@ impl Run<'_> {
     /// Copies topics, records and group offsets as they are now.
     async fn catch_up(&mut self) -> Result<(), Failure> {
         self.sync_topics().await?;
-        // Before the records, so that the copy reaches every offset.
+        // Read the group offsets before the records, so that the copy reaches every offset.
         let (selection, mirrors) = (&self.arguments.selection, self.mirrors());
         let groups = selection.groups(&mut self.source, &mirrors, false).await?;
         while !self.round().await? {
@@ -286,7 +286,7 @@ impl Run<'_> {
         self.commit_offsets(&groups).await.map(drop)
     }
 
-    /// Copies up to the present high watermarks. Returns whether every partition got there.
+    /// Copies up to the current high watermarks. Returns whether every partition caught up.
     async fn round(&mut self) -> Result<bool, Failure> {
         let mut shares: Vec<Vec<&mut Copy>> = self.workers.iter().map(|_| Vec::new()).collect();
         let copies = self.copies.values_mut();

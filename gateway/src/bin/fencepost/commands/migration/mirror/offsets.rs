@@ -1,4 +1,4 @@
-//! Copies group offsets. They are never lowered, and never lie past the copied records.
+//! Copies group offsets. They are never lowered, and never exceed the target's log end offset.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ const ACTIVE: [i16; 3] = [22, 25, 27];
 const METADATA_TOO_LARGE: i16 = 12;
 
 impl Run<'_> {
-    /// Returns why some offsets were not copied, which has been printed as warnings.
+    /// Commits offsets on the target. Logs and returns the reasons for any that it skips.
     pub(super) async fn commit_offsets(
         &mut self,
         groups: &BTreeMap<String, Group>,

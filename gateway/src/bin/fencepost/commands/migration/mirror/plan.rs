@@ -1,4 +1,4 @@
-//! Decides what to fetch for one partition, and what to import of it: pure.
+//! Pure logic that decides what to fetch for one partition, and which batches to import.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use store_adapter::batch::{Batch, BatchHeader};
@@ -10,9 +10,9 @@ use crate::client::remote::{Bounds, Fetched};
 use crate::client::topics::Place;
 use crate::output::Failure;
 
-/// The largest batch that the default store takes.
+/// The largest batch that the default store accepts.
 pub(in crate::commands::migration) const BATCH_LEN_MAX: usize = 64 << 20;
-/// The largest gap, which takes 65,536 fillers.
+/// The largest offset gap. It needs 65,536 fillers: empty batches that cover missing offsets.
 const GAP_MAX: i64 = 1 << 47;
 const START_OVER: &str = "delete the topic on the target to copy it again";
 
@@ -25,11 +25,11 @@ pub(super) struct Copy {
     pub(super) tombstone_ms: Option<i64>,
     /// `None` until it has been read from the target.
     pub(super) log: Option<Log>,
-    /// The source's bounds at the start of this round.
+    /// The source's bounds at the start of this pass.
     pub(super) goal: Bounds,
     /// When the copy was last known to be complete; `None` during the first copy.
     pub(super) caught_up_ms: Option<i64>,
-    /// When the first copy got its first records, until it is complete.
+    /// When the first copy imported its first records; cleared once it is complete.
     pub(super) first_ms: Option<i64>,
     /// Consecutive fetches of this partition alone that were empty.
     pub(super) empty_fetches: u32,
@@ -44,11 +44,11 @@ pub(super) struct Log {
     pub(super) end: i64,
     /// Its last batch, unless that is a filler.
     pub(super) last: Option<BatchHeader>,
-    /// The source's leader epoch under which the last batch was found there.
+    /// The source's leader epoch at which the last batch was verified to match the source.
     pub(super) checked: Option<i32>,
 }
 
-/// Batches to import, and the log after that.
+/// Batches to import, and the state of the target log after the import.
 #[derive(Debug)]
 pub(super) struct Import {
     pub(super) records: BytesMut,
@@ -59,7 +59,7 @@ pub(super) struct Import {
 pub(super) enum Step {
     Done,
     Fetch(i64),
-    /// Only the log start has to follow.
+    /// No records to copy; only the log start offset must advance.
     Trim(Import),
 }
 
@@ -90,7 +90,7 @@ impl Copy {
         )));
     }
 
-    /// Whether the last batch must be found on the source again, which has a new leader.
+    /// Whether the last copied batch is yet to be compared with the source at this leader epoch.
     fn is_unchecked(&self, log: Log, epoch: i32) -> bool {
         log.last.is_some() && log.end > self.goal.start && log.checked != Some(epoch)
     }
@@ -106,7 +106,7 @@ impl Copy {
         if copied < start && self.caught_up_ms.is_some() && !skips_deleted {
             return Err(format!(
                 "the source deleted offsets {copied} to {} before they were copied; pass \
-                 --skip-deleted to go on without them",
+                 --skip-deleted to continue without them",
                 start - 1
             ));
         }
@@ -126,8 +126,8 @@ impl Copy {
         })
     }
 
-    /// What to import of a fetch from the offset `from`. `now_ms` is `None` if deleted records may
-    /// be skipped.
+    /// Selects the batches to import from a fetch at offset `from`. `now_ms` is `None` if deleted
+    /// records may be skipped.
     pub(super) fn plan(
         &mut self,
         log: Log,
@@ -268,7 +268,7 @@ impl Import {
         Ok(())
     }
 
-    /// Covers the gap up to `end` with empty batches. Retention judges them by `timestamp`.
+    /// Covers the gap up to `end` with empty batches. Retention expires them by `timestamp`.
     fn fill(&mut self, end: i64, timestamp: i64) -> Result<(), String> {
         if end.saturating_sub(self.log.end) > GAP_MAX {
             return Err(format!(

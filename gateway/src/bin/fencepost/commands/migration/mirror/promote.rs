@@ -16,13 +16,13 @@ use crate::client::topics::Place;
 use crate::commands::migration::select::Selection;
 use crate::output::{Failure, NEXT_COMPLAINT, complain};
 
-/// How long the source's end offsets must stand still.
+/// How long the source's end offsets must remain unchanged.
 const QUIET: Duration = Duration::from_secs(5);
-/// Reasons that are printed.
+/// Maximum number of reasons to print.
 const REASONS_MAX: usize = 20;
 
 impl Run<'_> {
-    /// Promotes the mirrors, which have just been copied, if nobody uses the source any more.
+    /// Promotes the mirrors, which have just caught up, if no client still uses the source.
     pub(super) async fn cut_over(&mut self) -> Result<(), Failure> {
         let mirrors = self.mirrors();
         self.source.client.pause(QUIET).await;

@@ -30,7 +30,7 @@ pub(super) struct Topic {
 }
 
 impl Run<'_> {
-    /// Brings the target's topics into line, and lists their partitions in `copies`.
+    /// Updates the target's topics to match the source, and lists their partitions in `copies`.
     pub(super) async fn sync_topics(&mut self) -> Result<(), Failure> {
         let mut late = None;
         loop {
@@ -77,7 +77,7 @@ impl Run<'_> {
                 .transpose()?;
             if let Some(there) = there {
                 self.check_identity(&name, there)?;
-                // A follower lets go of a topic that is promoted while it runs.
+                // Check only on first sight: `--follow` just stops copying a topic promoted later.
                 if !self.topics.contains_key(&name) {
                     self.check_complete(&name, there).await?;
                 }
@@ -136,7 +136,7 @@ impl Run<'_> {
         )))
     }
 
-    /// A promoted topic takes no more records, which must not pass for a complete copy.
+    /// Fails if the source's end offsets have moved since the topic was promoted.
     async fn check_complete(&mut self, name: &String, there: &Described) -> Result<(), Failure> {
         let Some(copied) = configs::value(there, COPIED_CONFIG) else {
             return Ok(());
@@ -146,7 +146,7 @@ impl Run<'_> {
             return Ok(());
         }
         Err(Failure::Refused(format!(
-            "topic {name} was already promoted or detached, and lacks what the source got since; \
+            "topic {name} was already promoted or detached, and lacks newer source records; \
              delete it on the target to copy it again, or leave it out with --topics"
         )))
     }
@@ -215,7 +215,7 @@ fn check_change(
     said: Option<&kafka_protocol::protocol::StrBytes>,
     topic: &str,
 ) -> Result<(), Failure> {
-    // INVALID_PARTITIONS is also what a limit on the partition count gives.
+    // INVALID_PARTITIONS (37) is also returned when a partition limit is exceeded.
     let is_limit = code == 37 && !said.is_some_and(|said| said.contains("already"));
     let code = if MAYBE_DONE.contains(&code) && !is_limit {
         0

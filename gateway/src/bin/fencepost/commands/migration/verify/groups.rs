@@ -12,7 +12,7 @@ use crate::commands::migration::counted;
 use crate::commands::migration::report::{Level, Report};
 use crate::output::{Failure, complain};
 
-/// By group, under LEFT's topic names.
+/// Committed offsets by group, keyed by LEFT's topic names.
 type Offsets = BTreeMap<String, Result<BTreeMap<Place, i64>, Failure>>;
 
 pub(super) struct Resumption {
@@ -88,7 +88,7 @@ impl Resumption {
         })
     }
 
-    /// Asks `pairs`, which are sorted, to find the committed offsets on RIGHT.
+    /// Registers LEFT's committed offsets with the sorted `pairs`, for translation to RIGHT.
     pub(super) fn watch(&self, pairs: &mut [Pair]) {
         for (_, place, offset) in self.commits() {
             if let Ok(at) = pairs.binary_search_by(|pair| pair.left.cmp(place)) {
@@ -102,7 +102,7 @@ impl Resumption {
             .all(|(group, place, offset)| find(&self.right, group, place) >= Some(offset))
     }
 
-    /// Reports on each group. Returns a reset plan with the offsets that are right for RIGHT.
+    /// Reports on each group. Returns a reset plan with the equivalent offsets on RIGHT.
     pub(super) async fn compare(
         &self,
         verify: &Verify,
@@ -123,7 +123,7 @@ impl Resumption {
             };
             let (mut equal, mut proven) = (0, 0);
             for (place, &offset) in offsets {
-                // A partition that is missing on a side is a difference of its own.
+                // A partition that is missing on one side is reported separately.
                 let Ok(pair) = pairs
                     .binary_search_by(|it| it.left.cmp(place))
                     .map(|at| &pairs[at])
@@ -266,10 +266,10 @@ impl Resumption {
 /// A group's position in one partition.
 #[derive(Debug, Clone, Copy)]
 struct Commit {
-    /// On LEFT, at the start and now.
+    /// The committed offset on LEFT at the start; `latest` is the current one.
     offset: i64,
     latest: i64,
-    /// On RIGHT, where `offset` should be and where the group is.
+    /// The equivalent of `offset` on RIGHT; `found` is the offset committed there.
     expected: Option<i64>,
     found: Option<i64>,
 }

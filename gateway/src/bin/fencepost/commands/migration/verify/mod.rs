@@ -110,7 +110,7 @@ impl Verify {
         if self.on_right("").is_empty() {
             compare_identities(sides, &mut report);
         }
-        // Before the bounds, so that every offset lies within what is compared.
+        // Read the group offsets before the bounds, so that each is within the compared range.
         let mut groups = Resumption::read(self, sides, &topics).await?;
         let mut pairs = topics::compare(self, sides, &topics, &mut report).await?;
         groups.watch(&mut pairs);
@@ -126,8 +126,8 @@ impl Verify {
             groups.refresh(self, sides, &topics).await?;
         }
         self.compare_all(sides, &mut all).await;
-        // A copy with other offsets shows only now whether it is behind. A read that retention
-        // overtook gets a second chance too.
+        // With `--match content`, lag on RIGHT is detected only now. Compare those partitions
+        // again, and also those whose records retention deleted during the read.
         all.retain(|pair| pair.may_improve(self.pairing));
         if !all.is_empty() {
             let client = &sides.left.client;
@@ -167,7 +167,7 @@ impl Verify {
     }
 }
 
-/// A cluster always equals itself.
+/// Detects a cluster that is compared with itself, which would always pass.
 fn compare_identities(sides: &Sides, report: &mut Report) {
     let (left, right) = (&sides.left.cluster, &sides.right.cluster);
     let is_shared = |address: &&String| right.brokers.values().any(|it| it == *address);

@@ -1,4 +1,4 @@
-//! The verdict on one partition, from its bounds and from what reading it shows.
+//! The verdict on one partition, from its bounds and its records.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +29,7 @@ pub(super) struct Pair {
     pub(super) ignores_time: bool,
     /// The latest bounds of LEFT and RIGHT. RIGHT's are read first, so it cannot be ahead.
     pub(super) bounds: Result<[Bounds; 2], Failure>,
-    /// The first bounds. Records that LEFT got later need not be on RIGHT.
+    /// The first bounds read. Records appended to LEFT later need not be on RIGHT.
     initial: Option<[Bounds; 2]>,
     /// Group offsets on LEFT, each with the offset of the same record on RIGHT once it is known.
     pub(super) watched: BTreeMap<i64, Option<i64>>,
@@ -111,7 +111,7 @@ impl Pair {
             "LEFT starts at offset {}, RIGHT at {}",
             left.start, right.start
         );
-        // Compaction may empty the start of a log, so there the keys decide.
+        // Compaction may empty the start of a log, so a compacted log is compared by key instead.
         if right.start > left.start && !self.is_compacted {
             return Ok(Outcome::Different(starts));
         }
@@ -127,7 +127,7 @@ impl Pair {
         };
         let compared = reading.by_offset().await?;
         let compared = match compared {
-            // Without the newest records, the keys cannot decide.
+            // A comparison by key is valid only if both sides have the newest records.
             Ok((paired, true)) if by_bounds.is_none() => {
                 reading.ranges[0].end = left.stable;
                 reading.ranges[1].end = right.stable;
@@ -190,7 +190,7 @@ impl Pair {
     }
 }
 
-/// What the bounds of a copy at the same offsets say, if all that both sides show is equal.
+/// The outcome that the bounds imply if all compared records are equal; `None` if they agree.
 fn verdict_of_bounds(goal: i64, left: Bounds, right: Bounds) -> Option<Outcome> {
     let ends = format!("LEFT ends at offset {}, RIGHT at {}", left.end, right.end);
     if right.end > left.end {
@@ -207,7 +207,7 @@ fn verdict_of_bounds(goal: i64, left: Bounds, right: Bounds) -> Option<Outcome> 
     }
 }
 
-/// Given each side's bounds and the offset that it must be stable up to.
+/// Finds a side whose last stable offset is below the required offset given with its bounds.
 fn open_transaction(sides: [(Bounds, i64); 2]) -> Option<Outcome> {
     let mut named = sides.into_iter().zip(["LEFT", "RIGHT"]);
     let ((bounds, _), side) = named.find(|((bounds, goal), _)| bounds.stable < *goal)?;

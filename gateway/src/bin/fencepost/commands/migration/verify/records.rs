@@ -31,7 +31,7 @@ pub(super) struct Reading<'a> {
     pub(super) verify: &'a Verify,
     pub(super) sides: &'a mut Sides,
     pub(super) pair: &'a mut Pair,
-    /// What is read of LEFT and of RIGHT.
+    /// The offset ranges to read on LEFT and on RIGHT.
     pub(super) ranges: [Range<i64>; 2],
 }
 
@@ -168,8 +168,8 @@ impl Reading<'_> {
         Table::new((usize::from(self.verify.memory) << 20) / WORKERS)
     }
 
-    /// Pairs records by offset, aborted ones too. Also returns whether a compacted partition has a
-    /// record on one side only, which is no difference by itself.
+    /// Pairs records by offset, including aborted ones. Also returns whether a compacted partition
+    /// has a record on one side only, which is not a difference by itself.
     pub(super) async fn by_offset(&mut self) -> Result<Result<(u64, bool), String>, Failure> {
         let (rules, is_compacted) = (self.rules(), self.pair.is_compacted);
         let (mut records, mut has_gaps) = (0, false);
@@ -203,7 +203,7 @@ impl Reading<'_> {
         }
     }
 
-    /// Pairs committed records by their order, and finds the watched offsets on RIGHT.
+    /// Pairs committed records by their order, and translates LEFT's group offsets to RIGHT.
     pub(super) async fn in_order(&mut self) -> Compared<(Stopped, String)> {
         self.align().await?;
         let (rules, goal, right_end) = (self.rules(), self.pair.goal(), self.ranges[1].end);

@@ -1,5 +1,5 @@
-//! A table by 128-bit hash with bounded memory. When it is full, it narrows its range of hashes,
-//! and the caller reads its input again for the rest.
+//! A map keyed by 128-bit hash, with bounded memory. When it is full, it narrows its range of
+//! hashes, and the caller reads its input again for the rest.
 
 use std::collections::BTreeMap;
 

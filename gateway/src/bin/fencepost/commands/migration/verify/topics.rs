@@ -1,4 +1,4 @@
-//! Compares what describes a topic: its partition count and its configs.
+//! Compares the partition count and configs of each topic.
 
 use std::collections::BTreeSet;
 
