@@ -3,7 +3,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::record::samples;
 
-/// Written out by hand: one record without key, value `v`.
+/// A batch spelled out byte by byte: one record with a null key and the value `v`.
 const GOLDEN: &[u8] = &[
     0, 0, 0, 0, 0, 0, 0, 0, // base offset
     0, 0, 0, 57, // length
@@ -77,7 +77,7 @@ fn stamping_leaves_the_crc_right() {
     assert_eq!(again.header().last_offset(), 1_234_567_890_125);
     assert_eq!(again.header().leader_epoch, 7);
     assert_eq!(stamped.head()[..], again.bytes()[..HEADER_LEN]);
-    // The records are those of the batch, not a copy.
+    // The records are shared with the batch, not copied.
     assert_eq!(
         stamped.records().as_ptr(),
         batch.bytes()[HEADER_LEN..].as_ptr()
@@ -94,7 +94,7 @@ fn timestamps_are_set_with_a_new_crc() {
     assert_eq!(parsed.header().base_timestamp, 1_000);
     let create = parsed.with_create_time(1_000);
     assert_eq!(create, batch);
-    // Nothing to change: the same bytes.
+    // If nothing changes, the bytes are not copied.
     let same = batch.with_create_time(1_000);
     assert_eq!(same.bytes().as_ptr(), batch.bytes().as_ptr());
 }
@@ -160,7 +160,7 @@ proptest! {
         let mut bytes = GOLDEN.to_vec();
         bytes[at] ^= 1_u8 << bit;
         let parsed = Batch::parse(bytes.into());
-        // Base offset and leader epoch are the broker's to set.
+        // The CRC does not cover the base offset and leader epoch, which the broker sets.
         let outside = at < 8 || (12..16).contains(&at);
         prop_assert_eq!(parsed.is_ok(), outside, "byte {}", at);
     }

@@ -57,7 +57,7 @@ fn lengths_that_no_batch_has_are_refused() {
             Err(BlobError::BadLength(length))
         );
     }
-    // Beyond what is there.
+    // The length extends past the end of the input.
     let whole = i32::try_from(one().len()).unwrap() - 12;
     for length in [whole + 1, i32::MAX] {
         assert_eq!(
@@ -73,7 +73,7 @@ fn a_length_without_room_for_the_header_is_refused() {
     assert_eq!(single(length_14), Err(BlobError::NoHeader(26)));
     let length_38 = &with(8, &38_i32.to_be_bytes())[..50];
     assert_eq!(single(length_38), Err(BlobError::NoHeader(50)));
-    // The CRC check refuses this one.
+    // This one passes here, and is rejected later by `Batch::parse`.
     let length_48 = &with(8, &48_i32.to_be_bytes())[..60];
     assert_eq!(single(length_48), Ok(60));
 }

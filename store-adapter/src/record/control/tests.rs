@@ -66,7 +66,7 @@ fn what_is_no_marker_reads_as_none() {
     assert_eq!(with(HEADER_LEN + 10, 0x80), None);
     // A newer version only adds fields.
     assert_eq!(with(HEADER_LEN + 6, 1), Some(marker(true, Some(9))));
-    // No control batch.
+    // The control bit is clear.
     assert_eq!(with(22, 0x10), None);
 }
 

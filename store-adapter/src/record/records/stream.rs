@@ -1,4 +1,4 @@
-//! The records of a compressed batch, decompressed a part at a time.
+//! The records of a compressed batch, decompressed one chunk at a time.
 
 use super::{Input, Record, RecordError, RecordFault, Records};
 use crate::record::batch::BatchHeader;
@@ -9,8 +9,8 @@ const PART: usize = 64 << 10;
 /// Most bytes of the length that starts a record.
 const LENGTH_MAX: usize = 5;
 
-/// Calls `visit` with each record of a batch and returns the size of all of them, decompressed.
-/// `records` is everything after the batch header. Memory holds one part and at most one record.
+/// Calls `visit` with each record of a batch and returns their total decompressed size. `records`
+/// is everything after the batch header. Memory holds one chunk and at most one record.
 ///
 /// # Errors
 /// The first error of `visit`, a malformed record, or more than `max` bytes. A record that claims

@@ -29,7 +29,7 @@ fn the_count_must_be_what_is_there() {
     for count in [3, -1, i32::MIN, i32::MAX, 1_000_000] {
         assert_eq!(counted(count), fault(0, RecordFault::Count(count)));
     }
-    // Three would fit by size.
+    // A count of three passes the size check, so the error comes from the missing record.
     let long = [
         framed(&body(0, None, Some(&[1; 30]))),
         framed(&body(1, None, None)),
@@ -47,16 +47,16 @@ fn the_count_must_be_what_is_there() {
 #[test]
 fn lengths_must_fit() {
     assert_eq!(one(&framed(&body(0, Some(b"k"), Some(b"v")))), Ok(1));
-    // Negative, and beyond the batch.
+    // The record length is negative, or extends past the batch.
     assert_eq!(one(&[1, 0, 0, 0, 1, 1, 0]), Err(RecordFault::Length));
     assert_eq!(one(&[0x7e, 0, 0, 0, 1, 1, 0]), Err(RecordFault::Length));
-    // Key and value beyond the record.
+    // The key or value extends past the record.
     assert_eq!(one(&framed(&[0, 0, 0, 100, 1, 0])), Err(RecordFault::Field));
     assert_eq!(one(&framed(&[0, 0, 0, 1, 100, 0])), Err(RecordFault::Field));
-    // Bytes that belong to no field.
+    // Trailing bytes after the last field.
     let longer = [&body(0, None, None)[..], &[0]].concat();
     assert_eq!(one(&framed(&longer)), Err(RecordFault::LeftOver));
-    // No byte of a field.
+    // The record ends before one of its fields.
     for len in 0..6 {
         let cut = framed(&body(0, None, None)[..len]);
         let padded = [&cut[..], &[0; 8]].concat();
@@ -97,7 +97,7 @@ fn headers_are_checked() {
 
 #[test]
 fn varints_are_bounded() {
-    // Six bytes of length; ten bytes of a timestamp are fine, eleven are not.
+    // A six-byte length is too long. A timestamp may have ten bytes, but not eleven.
     let six = [&[0xff; 5][..], &[1, 0, 0]].concat();
     assert_eq!(one(&six), Err(RecordFault::Varint));
     let timestamp = |bytes: &[u8]| one(&framed(&[&[0][..], bytes, &[0, 1, 1, 0]].concat()));
@@ -175,7 +175,7 @@ fn the_first_record_at_a_time_is_found() {
         Some((50, 9_000))
     );
     assert_eq!(first_at_or_after(&log.to_bytes(), 9_001, 0), None);
-    // What lies before an offset is not there.
+    // Records below the `from` offset are skipped.
     assert_eq!(first_at_or_after(&stored, 0, 51), Some((51, 3_000)));
     assert_eq!(first_at_or_after(&stored, 0, 52), Some((52, 2_000)));
     assert_eq!(first_at_or_after(&stored, 2_001, 52), None);

@@ -13,7 +13,7 @@ enum Stage {
     /// A sync failed on it: it reads back from the cache, and no later sync writes it. Some of it
     /// may be on the disk.
     Doomed,
-    /// On disk. It stays in the list only while there is a doomed write, to preserve their order.
+    /// On disk. It stays in the list only while a write's sync has failed, to preserve their order.
     Synced,
 }
 

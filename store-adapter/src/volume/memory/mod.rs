@@ -286,7 +286,7 @@ fn shown_bytes(bytes: &Bytes) -> StepAnswer<'_> {
     StepAnswer::Bytes(bytes)
 }
 
-#[allow(clippy::ptr_arg, reason = "shows what a step answers, which is a Vec")]
+#[allow(clippy::ptr_arg, reason = "the result type of the step is a Vec")]
 fn shown_names(names: &Vec<DirEntry>) -> StepAnswer<'_> {
     StepAnswer::Names(names)
 }

@@ -1,4 +1,4 @@
-//! What a memory volume does beyond what every volume does.
+//! Tests of the memory volume's fault injection, power cuts and stale caches.
 
 use std::collections::VecDeque;
 use std::pin::pin;
@@ -13,7 +13,7 @@ use super::{MemoryVolume, Staleness, Step, StepAnswer, StepFault, StepHook, Step
 use crate::runtime::{BoxFuture, Clock};
 use crate::volume::{Volume, VolumeError, VolumePath, block_on};
 
-/// Answers steps in order, and proceeds when it has no more answers. Keeps what it saw.
+/// Gives each step the next scripted outcome, then lets all proceed. Records their results.
 #[derive(Debug, Default)]
 struct Script {
     outcomes: Mutex<VecDeque<StepOutcome>>,
@@ -110,7 +110,7 @@ fn a_hook_decides_about_each_step() {
         mount.read(&b, 9).await.unwrap();
     });
     let seen = script.seen.lock();
-    // Each step that answered.
+    // The stopped step never returned, so it was not recorded.
     assert_eq!(seen.len(), 8);
     assert_eq!(seen[7], r#"Read b Bytes(b"123")"#);
 }
@@ -139,7 +139,7 @@ fn names_are_durable_with_their_directory() {
             volume.power_cut(seed);
             let names = volume.list(&dir).await.unwrap();
             let names: Vec<_> = names.iter().map(|entry| entry.name.as_str()).collect();
-            // The rename is there or not, as a whole.
+            // The rename is atomic: it survived completely or not at all.
             let whole = names.contains(&"old") && names.contains(&"other");
             assert!(whole, "{names:?}");
             lost += usize::from(names.contains(&"new"))
@@ -148,7 +148,7 @@ fn names_are_durable_with_their_directory() {
             assert_eq!(&old[..], b"text");
         });
     }
-    // Each happened, and each did not.
+    // Each unsynced change survived with some seeds and was lost with others.
     assert!(
         (1..60).contains(&(lost % 100)) && (1..60).contains(&(lost / 100)),
         "{lost}"
@@ -160,7 +160,7 @@ fn a_directory_that_nobody_synced_takes_its_files_with_it() {
     let gone = (0..20).any(|seed| {
         let volume = MemoryVolume::new();
         block_on(async {
-            // By hand: `create_dir_all` syncs.
+            // `create_dir_all` syncs the parent of `d`, but nothing syncs `d` itself.
             volume.create_dir_all(&name("d")).await.unwrap();
             let inner = name("d").join("a");
             let file = volume.create_new(&inner).await.unwrap();
@@ -211,7 +211,7 @@ fn a_mount_may_be_out_of_date_but_not_about_itself() {
             *clock.0.lock() += Duration::from_secs(10);
             stale_names += usize::from(mount.list(&root).await.unwrap().is_empty());
             stale_look_ups += usize::from(mount.open(&name("a")).await.is_err());
-            // An own change in the directory, and all of it is seen.
+            // The mount's own change invalidates its caches of the directory.
             mount.create_new(&name("b")).await.unwrap();
             assert_eq!(mount.list(&root).await.unwrap().len(), 2);
             file.write_at(0, &text("new")).await.unwrap();
@@ -236,7 +236,7 @@ fn a_full_volume_takes_writes_again_when_space_returns() {
         let full = Err(VolumeError::NoSpace { path: "a".into() });
         assert_eq!(file.write_at(8, &text("901")).await, full);
         assert_eq!(file.allocate(11).await, full);
-        // Over what is there already.
+        // Overwriting needs no additional space.
         file.write_at(0, &text("abcdefgh")).await.unwrap();
         volume.remove(&name("a")).await.unwrap();
         let other = volume.create_new(&name("b")).await.unwrap();

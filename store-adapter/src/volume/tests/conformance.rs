@@ -1,4 +1,4 @@
-//! What every volume does.
+//! Tests that every volume implementation must pass.
 
 use std::sync::Arc;
 
@@ -56,7 +56,7 @@ fn reads_end_with_the_file() {
         for (offset, len) in [(10, 1), (11, usize::MAX), (u64::MAX, 1), (0, 0)] {
             assert!(file.read_at(offset, len).await.unwrap().is_empty());
         }
-        // Opened for reading.
+        // The file was opened read-only.
         assert!(file.write_at(0, &[bytes("x")]).await.is_err());
         assert_eq!(file.size().await.unwrap(), 10);
     });
@@ -65,7 +65,7 @@ fn reads_end_with_the_file() {
 #[test]
 fn large_writes_of_many_parts_arrive_whole() {
     on_each_volume(async |volume| {
-        // More parts than one call takes, small beside large, empty ones between.
+        // More buffers than one write call accepts, mixing small, large and empty ones.
         let part = |i: usize| {
             let len = if i.is_multiple_of(500) {
                 300_001
@@ -206,7 +206,7 @@ fn space_is_reserved_without_a_length() {
 #[test]
 fn a_full_file_system_says_so() {
     block_on(async {
-        // Linux answers ENOSPC to every write to this device.
+        // On Linux, every write to `/dev/full` fails with ENOSPC.
         let volume = PosixVolume::open("/dev").unwrap();
         let full = volume.open_write(&path("full")).await.unwrap();
         full.write_at(0, &[]).await.unwrap();

@@ -1,4 +1,4 @@
-//! One set of expectations for both volumes, and the primitive under crashes and interleavings.
+//! Conformance tests for volumes, and tests of owned files under crashes and interleavings.
 
 mod conformance;
 mod nfs;
@@ -21,7 +21,7 @@ use super::owned::{Claim, OwnedError};
 use super::{MemoryVolume, Overlay, PosixVolume, Volume, VolumePath};
 use crate::runtime::Random;
 
-/// Counts, so that tickets have names that are known and never repeat.
+/// A counter in place of random numbers, so that ticket names are predictable and unique.
 #[derive(Debug, Default)]
 pub(super) struct Counter(pub(super) AtomicU64);
 

@@ -1,4 +1,4 @@
-//! What is done over a volume is seen, and the volume is as it was.
+//! Changes are visible through an overlay, and leave the underlying volume unmodified.
 
 use std::sync::Arc;
 
@@ -43,7 +43,7 @@ fn what_is_changed_over_a_volume_is_seen_there_only() {
         let file = over.open(&path("d/a")).await.unwrap();
         assert!(file.write_at(0, &[Bytes::from_static(b"x")]).await.is_err());
         file.sync_data().await.unwrap();
-        // Replaced, renamed from below, written in place, unlinked and made anew.
+        // Replace, rename, modify, unlink and recreate files of the underlying volume.
         put(&over, "d/t", "new a").await;
         over.rename(&path("d/t"), &path("d/a")).await.unwrap();
         over.rename(&path("d/b"), &path("d/moved")).await.unwrap();

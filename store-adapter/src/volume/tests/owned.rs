@@ -1,4 +1,4 @@
-//! The owned-file primitive, one owner after the other, on both volumes.
+//! Owned files with successive owners, on each kind of volume.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -104,7 +104,7 @@ fn the_same_instance_may_take_over_again() {
             .replace(&target, Bytes::from_static(b"1"))
             .await
             .unwrap();
-        // What an attempt before may have left behind.
+        // A ticket left by an earlier attempt.
         let left = shard.dir().join("t-1.1-00000000000000ff");
         volume.create_new(&left).await.unwrap();
         let again = files.take_over(shard, owner(1, 1)).await.unwrap();
@@ -128,7 +128,7 @@ fn broker_and_controller_areas_count() {
         assert_eq!(names(&volume, &area.dir()).await, ["current.json", "own-2"]);
         let taken = files.take_over(area, second.owner()).await;
         assert_eq!(taken.unwrap_err(), OwnedError::Stale);
-        // A claim that was made and never used is stepped over.
+        // A number that was claimed but never used is skipped.
         volume
             .create_new(&Area::Controller.dir().join("own-9"))
             .await
@@ -173,7 +173,7 @@ fn a_flipped_present_owner_is_damage_and_nobody_else() {
             };
             assert_eq!(path, current.to_string());
         }
-        // Whoever takes it over writes it anew.
+        // A takeover rewrites `current.json`.
         let again = files.take_over(SLOT, owner(1, 1)).await.unwrap();
         assert_eq!(again.check().await, Ok(()));
     });
@@ -184,7 +184,7 @@ fn what_was_written_and_is_gone_is_damaged() {
     on_each_volume(async |volume| {
         let (files, target) = with_target(&volume).await;
         let claim = files.take_over(SLOT, owner(1, 1)).await.unwrap();
-        // Empty, and nobody wrote it: as good as missing.
+        // An empty file without a mark counts as never written.
         volume.create_new(&target).await.unwrap();
         assert_eq!(claim.read(&target, 100).await, Ok(None));
         claim
@@ -203,7 +203,7 @@ fn what_was_written_and_is_gone_is_damaged() {
         assert!(damage().await.contains("missing"));
         volume.create_new(&target).await.unwrap();
         assert!(damage().await.contains("empty"));
-        // Another target of the area is none the worse, nor is one in a missing directory.
+        // Other targets of the area are unaffected, even one in a missing directory.
         let other = target.parent().join("slot-7.prev.json");
         assert_eq!(claim.read(&other, 100).await, Ok(None));
         assert_eq!(claim.read(&path("t/0/manifest.json"), 100).await, Ok(None));
@@ -252,7 +252,7 @@ fn a_damaged_present_owner_is_no_licence() {
             "{outcome:?}"
         );
         assert!(volume.open(&target).await.unwrap_err().is_not_found());
-        // Nothing is left of the refused tickets.
+        // The tickets of the rejected writes were removed.
         assert_eq!(names(&volume, &SLOT.dir()).await, ["own-1.1"]);
     });
 }
@@ -276,7 +276,7 @@ fn a_replace_into_a_missing_directory_leaves_nothing() {
     });
 }
 
-/// Proceeds always.
+/// A hook that lets every step proceed.
 #[derive(Debug)]
 struct Free;
 
@@ -286,7 +286,7 @@ impl StepHook for Free {
     }
 }
 
-/// Stands still: nothing that a mount remembers ever ages.
+/// A clock that never advances, so a mount's cache entries never expire.
 #[derive(Debug)]
 pub(super) struct Still;
 
@@ -319,7 +319,7 @@ fn a_mount_that_is_out_of_date_takes_over_what_is_there() {
         block_on(async {
             let (files, target) = with_target(&here).await;
             let other = OwnedFiles::new(there.clone(), counter(1 << 32));
-            // The other mount looks before there is anything.
+            // The other mount caches its lookups before any file exists.
             assert!(there.open(&target).await.unwrap_err().is_not_found());
             assert!(there.list(&target.parent()).await.unwrap().is_empty());
             there.list(&SLOT.dir()).await.unwrap_err();
@@ -337,7 +337,7 @@ fn a_mount_that_is_out_of_date_takes_over_what_is_there() {
                 .unwrap();
             let stale = claim.replace(&target, Bytes::from_static(b"3")).await;
             assert_eq!(stale, Err(OwnedError::Stale));
-            // And a broker's number is never handed out twice.
+            // A broker's instance number is never issued twice.
             let area = Area::Broker(BrokerId(0));
             let mut numbers = Vec::new();
             for files in [&files, &other, &other, &files, &other, &files] {

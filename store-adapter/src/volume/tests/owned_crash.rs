@@ -1,5 +1,4 @@
-//! The owned-file primitive when a process stops, a step fails, or the power is cut, at every one
-//! of its steps.
+//! Owned files under a crash, an I/O error or a power cut at every step.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -24,7 +23,7 @@ fn targets() -> [VolumePath; 2] {
     [path("a/x.json"), path("b/x.json")]
 }
 
-/// Lets some steps of a mount, one behind the other, have `outcome`, and all others proceed.
+/// Gives the steps in the range `steps` the given `outcome`, and lets all others proceed.
 #[derive(Debug)]
 struct At {
     steps: Range<usize>,
@@ -45,8 +44,8 @@ impl StepHook for At {
     }
 }
 
-/// What is known of each target: the last content that was acknowledged, and the one that was
-/// written when something went wrong.
+/// The content that each target may have: the last acknowledged write, or the write that was in
+/// flight at the failure.
 #[derive(Debug, Default, Clone)]
 struct Known {
     acknowledged: BTreeMap<VolumePath, String>,
@@ -78,7 +77,7 @@ async fn read(claim: &Claim, target: &VolumePath) -> Result<Option<String>, Owne
     Ok(bytes.map(|bytes| String::from_utf8(bytes.to_vec()).unwrap()))
 }
 
-/// Takes over again until the error has passed.
+/// Retries the takeover until it succeeds.
 async fn take_over(files: &OwnedFiles, instance: u64) -> Claim {
     loop {
         match files.take_over(AREA, owner(instance)).await {
@@ -99,8 +98,8 @@ async fn read_surely(claim: &Claim, target: &VolumePath) -> Option<String> {
     }
 }
 
-/// One instance's life: takes over, checks what it reads, and writes each target four times.
-/// The second target reuses its files, for shorter and for longer contents.
+/// One broker instance: takes over, checks what it reads, and writes each target four times. The
+/// second target reuses its files, for both shorter and longer content.
 async fn live(files: OwnedFiles, instance: u64, known: Arc<Mutex<Known>>) {
     let claim = take_over(&files, instance).await;
     for target in targets() {
@@ -146,7 +145,7 @@ async fn live(files: OwnedFiles, instance: u64, known: Arc<Mutex<Known>>) {
     }
 }
 
-/// Polls `life` until it ends or stops for good. Whether it ended.
+/// Polls the future once. Returns `false` if a simulated crash stopped it.
 fn run(life: impl Future<Output = ()>) -> bool {
     let mut context = Context::from_waker(Waker::noop());
     matches!(pin!(life).poll(&mut context), Poll::Ready(()))
@@ -173,8 +172,8 @@ impl World {
         }
     }
 
-    /// The next instance lives, with `outcome` at its `steps`. Whether it lived to its end, and
-    /// how many steps it did.
+    /// Runs the next instance, injecting `outcome` at `steps`. Returns whether it finished, and how
+    /// many steps it took.
     fn life(&mut self, steps: Range<usize>, outcome: StepOutcome) -> (bool, usize) {
         self.instance += 1;
         let count = Mutex::new(0);
@@ -200,7 +199,7 @@ fn each_step(outcome: StepOutcome, width: usize, mut then: impl FnMut(&mut World
     let (ended, steps) = World::new().life(0..0, StepOutcome::Proceed);
     assert!(ended);
     assert!(steps > 40, "{steps}");
-    // In the first life of a volume, and in one that finds files.
+    // Inject both on an empty volume and on one with an earlier instance's files.
     for lives_before in 0..2 {
         for step in 0..steps {
             let mut world = World::new();
@@ -209,7 +208,7 @@ fn each_step(outcome: StepOutcome, width: usize, mut then: impl FnMut(&mut World
             }
             let (ended, done) = world.life(step..step + width, outcome);
             let stops = matches!(outcome, StepOutcome::Stop | StepOutcome::StopAfter);
-            // The second life is a little shorter.
+            // The second instance takes fewer steps, so it may finish before the fault.
             assert_eq!(ended, !stops || done <= step, "step {step}");
             then(&mut world, step);
         }
@@ -238,7 +237,7 @@ fn an_error_at_any_step_is_answered_truly() {
         },
     ];
     for outcome in outcomes {
-        // One error, and some in a row: the clean-up fails too.
+        // With consecutive errors, the cleanup fails too.
         for width in [1, 2, 5] {
             each_step(outcome, width, |world, _| world.healthy_life());
         }
@@ -254,7 +253,7 @@ fn a_rename_that_a_server_executes_late_harms_nobody() {
         for step in world.volume.late() {
             let executed = world.volume.run_late(0);
             if step.op == StepOp::Rename {
-                // It must not find its source.
+                // The ticket was unlinked, so the delayed rename has no source.
                 assert!(executed.unwrap_err().is_not_found());
             }
         }
@@ -264,7 +263,7 @@ fn a_rename_that_a_server_executes_late_harms_nobody() {
 
 fn power_cuts(seeds: Range<u64>) {
     each_step(StepOutcome::StopAfter, 1, |world, step| {
-        // A kill, a restart from the page cache, work, and then the power.
+        // After the kill, restart from the page cache and do some work before the power cut.
         if step.is_multiple_of(2) {
             let step = step / 2 + 10;
             world.life(step..step + 1, StepOutcome::Stop);

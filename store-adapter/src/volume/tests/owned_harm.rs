@@ -1,5 +1,5 @@
-//! What intents, records and marks have inside is damaged, at every bit and every byte: their
-//! names say the same.
+//! Corrupts the content of intents, condemnation records and marks with every bit flip and
+//! truncation. Their names still identify the target.
 
 use std::sync::Arc;
 
@@ -14,13 +14,13 @@ use crate::volume::{Volume, VolumePath, block_on};
 
 const AREA: Area = Area::GroupSlot(3);
 
-/// A target whose name is inside the names of its files, and one of which they have a hash.
+/// A target whose path fits into its mark's name, and one whose path must be hashed.
 fn targets() -> [VolumePath; 2] {
     let long = path("g").join(&"l".repeat(240));
     [path("g/short.json"), long]
 }
 
-/// Every bit of `content` flipped, and every cut of it.
+/// Every single-bit flip and every truncation of `content`.
 fn harms(content: &[u8]) -> Vec<Vec<u8>> {
     let flips = (0..content.len() * 8).map(|bit| {
         let mut bytes = content.to_vec();
@@ -31,7 +31,7 @@ fn harms(content: &[u8]) -> Vec<Vec<u8>> {
     flips.chain(cuts).collect()
 }
 
-/// Refuses to unlink a target.
+/// Fails every unlink of one path.
 #[derive(Debug)]
 struct Refuse(VolumePath);
 
@@ -61,7 +61,7 @@ async fn take(volume: MemoryVolume, instance: u64) -> Claim {
     files.take_over(AREA, owner).await.unwrap()
 }
 
-/// A volume on which the unlinking of `target` was announced, and nobody knows how it ended.
+/// A volume with an intent for `target`, whose unlink has an unknown outcome.
 async fn announced(target: &VolumePath) -> MemoryVolume {
     let volume = MemoryVolume::new();
     volume.create_dir_all(&path("g")).await.unwrap();
@@ -73,7 +73,7 @@ async fn announced(target: &VolumePath) -> MemoryVolume {
     volume
 }
 
-/// The one file of the area whose name begins so.
+/// The area's only file whose name starts with `prefix`.
 async fn file_of(volume: &MemoryVolume, prefix: &str) -> VolumePath {
     let mut names = volume.list(&AREA.dir()).await.unwrap();
     names.retain(|entry| entry.name.starts_with(prefix));
@@ -108,7 +108,7 @@ fn damage_in_an_intent_or_a_record_frees_nothing_and_condemns_nothing_else() {
                 assert_eq!(written, inside);
                 overwrite(&volume, &intent, harmed.clone()).await;
                 assert_condemned(&take(volume.clone(), 2).await, &target).await;
-                // The record alone.
+                // The condemnation record is enough without the intent.
                 volume.remove(&intent).await.unwrap();
                 let record = file_of(&volume, "c-").await;
                 overwrite(&volume, &record, harmed).await;

@@ -1,5 +1,5 @@
-//! Targets that are removed and written anew: in order, and when a process stops, a step fails or
-//! is executed late, or the power is cut, at every one of the steps.
+//! Removing and rewriting a target: without faults, and with a crash, an error, a delayed operation
+//! or a power cut at every step.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::volume::owned::{Area, Claim, OwnedError, OwnedFiles, PresentOwner};
 use crate::volume::{Volume, VolumePath, block_on};
 
 const AREA: Area = Area::GroupSlot(3);
-/// What a target says of which nothing is left.
+/// The content of a target that is deleted but not yet unlinked.
 const GONE: &str = "gone";
 
 fn owner(instance: u64) -> PresentOwner {
@@ -50,7 +50,7 @@ fn a_removed_target_was_never_written() {
                 assert_eq!(claim.read(&target, 9).await, Ok(None), "{name}");
                 assert_eq!(claim.is_condemned(&target).await, Ok(false));
             }
-            // Also when it is not there.
+            // Removing a missing target succeeds too.
             claim.remove(&target).await.unwrap();
             assert_eq!(names(&volume, &path("g")).await, [""; 0]);
             let left = names(&volume, &AREA.dir()).await;
@@ -77,7 +77,7 @@ fn only_the_owner_removes() {
     });
 }
 
-/// Lets some steps in a row have these outcomes, and all others proceed.
+/// Gives consecutive steps these outcomes, starting at step `from`. All others proceed.
 #[derive(Debug)]
 struct Disturb {
     from: usize,
@@ -96,10 +96,10 @@ impl StepHook for Disturb {
     }
 }
 
-/// What the target may say; `None` is nothing.
+/// The contents that the target may have; `None` means deleted.
 type Known = Arc<Mutex<Vec<Option<String>>>>;
 
-/// Repeats what fails without being certain to have happened.
+/// Retries the operation after `NotApplied` or `MaybeApplied`.
 macro_rules! until_done {
     ($attempt:expr) => {
         loop {
@@ -112,7 +112,7 @@ macro_rules! until_done {
     };
 }
 
-/// The first name that may be used.
+/// The first path that is not condemned.
 async fn place(claim: &Claim) -> VolumePath {
     for number in 0..50 {
         let target = path(&format!("g/{number:02}.json"));
@@ -123,7 +123,7 @@ async fn place(claim: &Claim) -> VolumePath {
     panic!("every name is condemned");
 }
 
-/// Takes over, checks what it reads, deletes it, removes the target, and writes it anew.
+/// Takes over, checks what it reads, writes a tombstone, removes the target, and rewrites it.
 async fn live(files: OwnedFiles, instance: u64, known: Known) {
     let claim = until_done!(files.take_over(AREA, owner(instance)));
     let target = place(&claim).await;
@@ -138,7 +138,7 @@ async fn live(files: OwnedFiles, instance: u64, known: Known) {
     *known.lock() = vec![read, None];
     until_done!(claim.replace(&target, Bytes::from(GONE)));
     *known.lock() = vec![None];
-    // However it ends, the next name that may be used is used.
+    // Whatever the outcome, the next write goes to the first path that is not condemned.
     drop(claim.remove(&target).await);
     let text = format!("by {instance}");
     known.lock().push(Some(text.clone()));
@@ -164,7 +164,7 @@ impl World {
         }
     }
 
-    /// The next instance lives. Whether to its end, and how many steps it did.
+    /// Runs the next instance. Returns whether it finished, and how many steps it took.
     fn life(&mut self, from: usize, outcomes: &[StepOutcome]) -> (bool, usize) {
         self.instance += 1;
         let count = Mutex::new(0);
@@ -188,7 +188,7 @@ impl World {
     }
 }
 
-/// Disturbs every step of a life that finds a target, and of the life behind it.
+/// Injects `outcomes` at each step of an instance that finds a target, and then calls `then`.
 fn each_step(outcomes: &[StepOutcome], mut then: impl FnMut(&mut World, usize)) {
     let mut world = World::new();
     world.healthy_life();
@@ -238,15 +238,15 @@ fn an_error_at_any_step_loses_nothing() {
     }
 }
 
-/// What a server holds back is executed when others have written since.
+/// The file server executes a delayed operation after a later owner has written.
 fn executed_late() {
     let late = StepOutcome::Late(StepFault::Io);
-    // Its process hears of an error, or stops.
+    // The owner either continues after the error, or crashes.
     for outcomes in [&[late][..], &[late, StepOutcome::Stop]] {
         each_step(outcomes, |world, _| {
             world.healthy_life();
             while !world.volume.late().is_empty() {
-                // Without its source it does nothing.
+                // The operation fails harmlessly if its source is gone.
                 drop(world.volume.run_late(0));
             }
             world.healthy_life();

@@ -1,36 +1,36 @@
-//! The removal of a target whose name may be used again, as a pure machine, searched whole: every
-//! interleaving of owners that take over, find nothing, remove the target, and write it anew, with
-//! unlinkings and renames that a file server executes late. Nothing that was acknowledged is lost,
-//! and whoever takes over reads it; leaving out any part of the rule loses something.
+//! An exhaustive search of a pure model of removing a target whose name may be reused. It covers
+//! every interleaving of owners that take over, find a deleted target, remove it and rewrite it,
+//! with unlinks and renames that a file server executes late. No acknowledged write is lost, and
+//! every new owner reads it. Omitting any part of the removal rule loses a write.
 
 use std::collections::HashSet;
 
-/// Owners at most.
+/// Maximum number of owners.
 const OWNERS: usize = 3;
-/// Tickets of one owner at most.
+/// Maximum number of tickets per owner.
 const SERIALS: usize = 16;
-/// Names that the target may have.
+/// Number of alternative names for the target.
 const NAMES: usize = 6;
 
-/// What the search is over.
+/// The parameters of a search.
 #[derive(Debug, Clone, Copy)]
 struct Bounds {
     owners: usize,
-    /// How often an owner deletes what it wrote, and begins anew.
+    /// How many times an owner deletes its write and starts again.
     deletes: u8,
-    /// How many steps may be answered by an error and executed later, or never.
+    /// How many steps may return an error and be executed later, or never.
     late: u8,
     rule: Rule,
 }
 
-/// The parts of the rule.
+/// The parts of the removal rule, each of which can be disabled.
 #[derive(Debug, Clone, Copy)]
 struct Rule {
-    /// An intent is made before anything is unlinked.
+    /// An intent is written before any unlink.
     announces: bool,
-    /// Who takes over looks once more when it has swept something.
+    /// A new owner lists the area again if its second sweep removed a ticket.
     looks_again: bool,
-    /// What is condemned is recorded, so that it stays so.
+    /// A condemnation is recorded on the volume, so that it is permanent.
     records: bool,
 }
 
@@ -44,13 +44,13 @@ const WHOLE: Rule = Rule {
 enum Choice {
     /// An owner does its next step.
     Go(usize),
-    /// An owner's step is answered by an error, and waits on the file server.
+    /// An owner's step returns an error, but stays queued on the file server.
     Late(usize),
-    /// The file server executes the first step that waits.
+    /// The file server executes the oldest queued step.
     Execute,
 }
 
-/// What a ticket becomes.
+/// The purpose of a ticket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Kind {
     Intent,
@@ -59,7 +59,7 @@ enum Kind {
     Delete,
 }
 
-/// The steps of making it.
+/// The steps of writing one owned file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Step {
     Ticket,
@@ -70,7 +70,7 @@ enum Step {
     Undo,
 }
 
-/// What an owner does next.
+/// An owner's next step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum At {
     Claim,
@@ -88,7 +88,7 @@ enum At {
     Done,
 }
 
-/// What waits on the file server.
+/// An operation that is queued on the file server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Late {
     Rename(usize, Kind, usize),
@@ -124,7 +124,7 @@ struct Model {
     acknowledged: u8,
     waiting: [Option<Late>; 2],
     late_left: u8,
-    /// The present owner read less than was acknowledged.
+    /// Whether the current owner's read missed an acknowledged write.
     misread: bool,
 }
 
@@ -157,7 +157,7 @@ impl Model {
             content: [0; OWNERS * SERIALS],
             intents: [0; OWNERS],
             records: 0,
-            // Of a group that was deleted.
+            // The target starts as the tombstone of a deleted group.
             targets: [Some(0), None, None, None, None, None],
             acknowledged: 0,
             waiting: [None; 2],
@@ -242,7 +242,7 @@ impl Model {
         self.content[ticket] = content;
     }
 
-    /// Whether the ticket was there.
+    /// Removes the ticket, and returns whether it existed.
     fn take_ticket(&mut self, ticket: usize) -> bool {
         let there = self.tickets & (1 << ticket) != 0;
         self.tickets &= !(1 << ticket);
@@ -307,7 +307,7 @@ impl Model {
             }
             At::Open => {
                 owner.known = self.targets[owner.name].unwrap_or(0);
-                // Who has been succeeded may read what it likes: it writes nothing.
+                // A fenced owner may read stale content, because it cannot write.
                 let is_current = self.current == Some(index);
                 self.misread |= is_current && self.acknowledged & !owner.known != 0;
                 match self.targets[owner.name] {
@@ -332,7 +332,7 @@ impl Model {
         }
     }
 
-    /// Notes what is condemned and announced.
+    /// Loads the condemnation records and intents from a listing.
     fn look(&self, bounds: &Bounds, owner: &mut Owner) {
         owner.condemned = self.records;
         let announced = self.intents.iter().fold(0, |all, names| all | names);
@@ -364,7 +364,7 @@ impl Model {
         match step {
             Step::Ticket => {
                 if kind == Kind::Delete {
-                    // From here on it may be gone.
+                    // Once the deletion begins, earlier writes may disappear.
                     self.acknowledged = 0;
                 }
                 let content = match kind {
@@ -402,7 +402,7 @@ impl Model {
         }
     }
 
-    /// A ticket became what it was for.
+    /// The next step after a ticket was renamed successfully.
     fn made(&mut self, bounds: &Bounds, index: usize, owner: &mut Owner, kind: Kind) -> At {
         match kind {
             Kind::Intent => At::Unlink,
@@ -439,7 +439,7 @@ fn written(index: usize, owner: &Owner) -> u8 {
     1 << (2 * index + usize::from(owner.writes))
 }
 
-/// The name that a ticket of this kind is about.
+/// The target name that a ticket of this kind refers to.
 fn put_name(owner: &Owner, kind: Kind) -> usize {
     match kind {
         Kind::Record => lowest(owner.doubtful),
@@ -455,7 +455,7 @@ fn removal(bounds: &Bounds) -> At {
     }
 }
 
-/// The end of a removal is not known: its name is condemned before the next is used.
+/// A removal has an unknown outcome, so its name is condemned before another is used.
 fn doubt(bounds: &Bounds, owner: &mut Owner) -> At {
     if bounds.rule.records {
         owner.doubtful |= 1 << owner.name;
@@ -465,7 +465,7 @@ fn doubt(bounds: &Bounds, owner: &mut Owner) -> At {
     begin(owner)
 }
 
-/// Condemns what is to be, and looks at the first name that is not.
+/// Records pending condemnations, and then opens the first name that is not condemned.
 fn begin(owner: &mut Owner) -> At {
     if owner.doubtful != 0 {
         return At::Put(Kind::Record, Step::Ticket);
@@ -474,7 +474,7 @@ fn begin(owner: &mut Owner) -> At {
     At::Open
 }
 
-/// Searches every schedule; how many states there are, or the first that is bad.
+/// Searches every schedule. Returns the number of states, or the first that loses a write.
 fn search(bounds: &Bounds) -> Result<usize, Box<Model>> {
     let first = Model::new(bounds);
     let mut visited = HashSet::from([first]);

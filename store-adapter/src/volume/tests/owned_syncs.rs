@@ -1,5 +1,5 @@
-//! Replaces side by side in one directory: how many syncs they need, and that none is answered
-//! before a sync that began behind its rename.
+//! Concurrent replaces in one directory share syncs. None is acknowledged before the end of a sync
+//! that began after its rename.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -23,14 +23,14 @@ fn dir() -> VolumePath {
     path("groups")
 }
 
-/// Holds every sync of the directory until it is let go.
+/// Blocks every sync of the directory until the test releases it.
 #[derive(Debug, Clone, Default)]
 struct Hold(Arc<Mutex<Held>>);
 
 #[derive(Debug, Default)]
 struct Held {
     begun: usize,
-    /// What becomes of the syncs that may end, in order.
+    /// The outcomes of the released syncs, in order.
     ends: Vec<StepOutcome>,
 }
 
@@ -66,10 +66,10 @@ impl StepHook for Hold {
 
 type Replace = Pin<Box<dyn Future<Output = Result<(), OwnedError>>>>;
 
-/// A replace as long as it is under way, and then its answer.
+/// A replace's future while it is in flight, and then its result.
 type UnderWay = (Option<Replace>, Option<Result<(), OwnedError>>);
 
-/// Replaces under way, each with its answer once it has one.
+/// An owner with concurrent replaces.
 struct World {
     volume: MemoryVolume,
     hold: Hold,
@@ -105,7 +105,7 @@ impl World {
         dir().join(&format!("{number}.json"))
     }
 
-    /// Begins `count` more replaces, each of a file of its own, as far as they come.
+    /// Starts `count` more replaces, each of its own file, and runs them until they block.
     fn begin(&mut self, count: usize) {
         for _ in 0..count {
             let target = Self::target(self.replaces.len());
@@ -117,10 +117,10 @@ impl World {
         }
     }
 
-    /// Polls all until none comes further.
+    /// Polls all replaces until none makes progress.
     fn go_on(&mut self) {
         let mut context = Context::from_waker(Waker::noop());
-        // The turn goes from one to the next, also backwards.
+        // The leader role may pass to an earlier replace, so one pass is not enough.
         for _ in 0..=self.replaces.len() {
             for (replace, answer) in &mut self.replaces {
                 if let Some(future) = replace
@@ -144,14 +144,14 @@ impl World {
         answers.map(|(number, _)| number).collect()
     }
 
-    /// Whether every replace that was answered well outlives a power cut.
+    /// Whether every acknowledged replace survives a power cut.
     fn nothing_is_lost(&self) -> bool {
         let answers = self.replaces.iter().enumerate();
         let well: Vec<usize> = answers
             .filter(|(_, (_, answer))| *answer == Some(Ok(())))
             .map(|(number, _)| number)
             .collect();
-        // The seed that keeps nothing that was not synced.
+        // A seed with which the power cut loses all unsynced changes.
         let seed = (0..100).find(|seed| fastrand::Rng::with_seed(*seed).u8(0..4) == 0);
         self.volume.power_cut(seed.unwrap());
         well.into_iter()
@@ -163,11 +163,11 @@ impl World {
 fn replaces_side_by_side_share_syncs() {
     let mut world = World::new();
     world.begin(5);
-    // Four came while the first was syncing.
+    // The other four arrived during the first sync.
     assert_eq!((world.hold.begun(), world.answered().len()), (1, 0));
     world.end_sync(StepOutcome::Proceed);
     assert_eq!((world.hold.begun(), world.answered()), (2, vec![0]));
-    // Too late for the second.
+    // This one arrives after the second sync began, so it needs a third.
     world.begin(1);
     world.end_sync(StepOutcome::Proceed);
     assert_eq!(
@@ -176,7 +176,7 @@ fn replaces_side_by_side_share_syncs() {
     );
     world.end_sync(StepOutcome::Proceed);
     assert_eq!((world.hold.begun(), world.answered().len()), (3, 6));
-    // Nobody syncs any more: who comes does.
+    // No sync is in flight, so the next caller starts one.
     world.begin(1);
     world.end_sync(StepOutcome::Proceed);
     assert_eq!((world.hold.begun(), world.answered().len()), (4, 7));

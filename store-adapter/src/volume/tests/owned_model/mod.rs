@@ -1,12 +1,12 @@
-//! Exhaustive search over the owned-file primitive, every interleaving of the steps that others
-//! can see: of the real code on a memory volume with two owners, and of a pure model of its steps
-//! with three. Both run the same schedules, and each step of the code must be the model's.
+//! Model checking of owned files, over every interleaving of the steps that other owners can
+//! observe. The real code is searched on a memory volume with two owners, and a pure model with
+//! three. Both run the same schedules, and every step of the code must match the model's.
 //!
-//! Each owner takes one area over and makes writes that add to what it read. At every moment the
-//! target must hold every write that was acknowledged. An owner that is paused before its rename
-//! is also a file server that executes the rename late; an owner that is told of an error while
-//! its rename still waits on the server is a choice of its own. A stopped owner needs no choice:
-//! it is one that the schedule never comes back to.
+//! Each owner takes over the same area and adds its writes to the content that it read. The target
+//! must always contain every acknowledged write. Pausing an owner before its rename also covers a
+//! file server that executes the rename late. A separate choice returns an error to the owner while
+//! its rename is still queued on the server. A crash needs no choice: the schedule just never
+//! resumes that owner.
 
 mod model;
 
@@ -37,7 +37,7 @@ fn target() -> VolumePath {
     path("state/slot-0.json")
 }
 
-/// Holds an owner before each step that another owner could see, until the schedule lets it go.
+/// Blocks an owner before each observable step, until the schedule releases it.
 #[derive(Debug, Clone, Default)]
 struct Gate(Arc<Mutex<GateState>>);
 
@@ -45,14 +45,14 @@ struct Gate(Arc<Mutex<GateState>>);
 struct GateState {
     waiting: Option<Step>,
     go: Option<StepOutcome>,
-    /// A hash of all that the owner was answered: with the schedule of no one else known to it,
-    /// this is its whole state.
+    /// A hash of all results that the owner has received. It learns of other owners only through
+    /// these, so they determine its state.
     seen: u64,
 }
 
-/// Whether an owner could learn from another whether this step was done yet. Syncs decide nothing
-/// without a crash; a ticket's bytes are seen after its rename only, and a file's never change
-/// after that; the target's mark and all directories are there from the beginning.
+/// Whether another owner can observe this step. Syncs matter only in a power cut. A ticket's
+/// content is visible only after its rename, and does not change afterwards. The target's mark and
+/// all directories exist from the start.
 fn is_seen_by_others(step: &Step) -> bool {
     match step.op {
         StepOp::CreateNew => !step.path.file_name().starts_with("w-"),
@@ -104,7 +104,7 @@ impl StepHook for Gate {
 type Writes = BTreeSet<u8>;
 
 fn encode(writes: &Writes) -> Bytes {
-    // Never empty: an empty target is one that was never written.
+    // Never empty, because an empty target does not count as written.
     let mut bytes = vec![b'!'];
     bytes.extend(writes);
     Bytes::from(bytes)
@@ -163,7 +163,7 @@ struct Owner {
     task: Option<Task>,
 }
 
-/// The real code, and the model beside it.
+/// The real code and the model, run in lockstep.
 struct World {
     bounds: Bounds,
     volume: MemoryVolume,
@@ -212,12 +212,12 @@ impl World {
         }
     }
 
-    /// Does `choice` in both, and compares what every owner is about to do.
+    /// Applies `choice` to the code and the model, and compares every owner's next step.
     fn apply(&mut self, choice: Choice) {
         self.model.apply(&self.bounds, choice);
         let go = match choice {
             Choice::Execute => {
-                // Without its source it does nothing, which is the point.
+                // The rename fails if its ticket was removed. That is the fencing under test.
                 drop(self.volume.run_late(0));
                 None
             }
@@ -272,8 +272,8 @@ async fn prepare(volume: &MemoryVolume) -> Result<(), crate::volume::VolumeError
     Ok(())
 }
 
-/// Runs the code by every schedule, each from its beginning, or to the first that loses an
-/// acknowledged write. Returns the most writes that one schedule acknowledged.
+/// Replays every schedule on the real code. Returns the most writes that any schedule acknowledged,
+/// or the first schedule that loses an acknowledged write.
 fn search_code(bounds: Bounds) -> Result<usize, Vec<Choice>> {
     let mut visited = HashSet::new();
     let mut most_acknowledged = 0;
@@ -325,7 +325,7 @@ fn both(bounds: Bounds) -> [Bounds; 2] {
 #[test]
 fn the_code_loses_nothing_with_two_owners() {
     let most = search_code(bounds(2, 1, 0)).unwrap_or_else(|lost| panic!("lost by {lost:?}"));
-    // One owner after the other.
+    // Both writes are acknowledged when the owners run in sequence.
     assert_eq!(most, 2);
 }
 
@@ -353,7 +353,7 @@ fn the_code_does_the_steps_of_the_model() {
     for seed in 0..500 {
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut world = World::new(both(bounds(3, 2, 2))[usize::from(seed % 2 == 1)]);
-        // Often one owner for a while, or else nobody is left to acknowledge anything.
+        // Favor one owner for a while. Otherwise most are fenced before their first write.
         let mut favourite = rng.usize(0..3);
         while let Some(any) = rng.choice(world.model.choices()) {
             let same = |choice: &Choice| *choice == Choice::Go(favourite);
@@ -372,7 +372,7 @@ fn the_code_does_the_steps_of_the_model() {
         }
         acknowledged.insert(world.acknowledged.lock().len());
     }
-    // From schedules that acknowledged nothing or little to those that acknowledged all.
+    // The schedules must differ widely in how many writes they acknowledge.
     assert!(acknowledged.len() >= 5, "{acknowledged:?}");
 }
 

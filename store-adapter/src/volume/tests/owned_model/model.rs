@@ -1,48 +1,48 @@
-//! The steps of the owned-file primitive as a pure machine, small enough to search whole.
+//! The owned-file protocol as a pure state machine, small enough for an exhaustive search.
 //!
-//! It has the steps that one owner can see of another, in the order of the real code; the tests
-//! beside it run both by the same schedules and compare every step.
+//! It has the steps that other owners can observe, in the order of the real code. The parent module
+//! runs both on the same schedules and compares every step.
 
 use std::collections::HashSet;
 
 use crate::volume::memory::StepOp;
 
-/// Owners at most.
+/// Maximum number of owners.
 pub(super) const OWNERS: usize = 3;
-/// Tickets of one owner at most.
+/// Maximum number of tickets per owner.
 const SERIALS: usize = 8;
 
-/// What the search is over.
+/// The parameters of a search.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Bounds {
     pub(super) owners: usize,
     /// Writes of each owner, at most 2.
     pub(super) writes: u8,
-    /// How many renames may be answered by an error and executed later, or never.
+    /// How many renames may return an error and be executed later, or never.
     pub(super) late: u8,
     pub(super) second_sweep: bool,
     /// Whether writes exchange their ticket with the target, and overwrite it next time.
     pub(super) reuses: bool,
 }
 
-/// What happens next.
+/// A scheduling decision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Choice {
     /// An owner does its next step.
     Go(usize),
-    /// An owner's rename is answered by an error, and waits on the file server.
+    /// An owner's rename returns an error, but stays queued on the file server.
     Late(usize),
-    /// The file server executes the first rename that waits.
+    /// The file server executes the oldest queued rename.
     Execute,
 }
 
-/// Where an owner is: the step that it does next.
+/// An owner's next step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum At {
     Claim,
     Ticket,
     List,
-    /// Unlinks the tickets that the listing showed, first or second time.
+    /// Unlinks the listed tickets. `again` is set in the second sweep.
     Sweep {
         again: bool,
     },
@@ -51,7 +51,7 @@ pub(super) enum At {
     /// That rename had no source, and the listing shows a higher claim.
     Outbid,
     ListAgain,
-    /// Once more, because something was swept.
+    /// Lists a third time, because the second sweep removed a ticket.
     LookAgain,
     OldClaims,
     Open,
@@ -63,7 +63,7 @@ pub(super) enum At {
     Check,
     RefuseStale,
     RenameTarget,
-    /// The rename had no source: whose is the area?
+    /// The rename had no source, so check ownership again.
     CheckAgain,
     /// Unlinks the ticket of a rename that failed.
     Undo {
@@ -75,16 +75,16 @@ pub(super) enum At {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct Owner {
     at: At,
-    /// Tickets made so far; the present one is the last.
+    /// Number of tickets created so far; the last one is in use.
     serials: usize,
-    /// From the last listing, what is not handled yet.
+    /// Bit sets of the entries of the last listing that are yet to be removed.
     claims_seen: u8,
     tickets_seen: u32,
     known: u8,
     writes_left: u8,
 }
 
-/// The whole world.
+/// The state of all owners, the volume and the file server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Model {
     owners: [Owner; OWNERS],
@@ -94,7 +94,7 @@ pub(super) struct Model {
     current: Option<usize>,
     pub(super) target: u8,
     pub(super) acknowledged: u8,
-    /// Tickets whose renames wait on the server, the oldest first, and whether over the target.
+    /// Queued renames, oldest first: the ticket, and whether it replaces the target.
     waiting: [Option<(usize, bool)>; 2],
     late_left: u8,
 }
@@ -157,7 +157,7 @@ impl Model {
         index * SERIALS + self.owners[index].serials - 1
     }
 
-    /// The step that an owner does next, with the names in it.
+    /// An owner's next step, and the name of the file that it acts on.
     pub(super) fn next(&self, index: usize) -> Option<(StepOp, String)> {
         let owner = &self.owners[index];
         let own_ticket = || ticket_name(self.ticket(index));
@@ -195,7 +195,7 @@ impl Model {
         self.content[ticket] = 0;
     }
 
-    /// Moves a ticket over `current.json` or the target, if it is there.
+    /// Renames a ticket over `current.json` or the target. Returns `false` if the ticket is gone.
     fn rename(&mut self, ticket: usize, over_target: bool) -> bool {
         if self.tickets & (1 << ticket) == 0 {
             return false;
@@ -301,7 +301,7 @@ impl Model {
                 owner.claims_seen &= !first;
                 after_claims(owner)
             }
-            // A claim.
+            // `At::Claim`.
             _ => {
                 self.claims |= 1 << index;
                 At::Ticket
@@ -344,7 +344,7 @@ impl Model {
                 if !bounds.reuses {
                     return next_write(owner);
                 }
-                // The ticket's name stays, with content that nobody reads.
+                // The ticket's name now holds the replaced content, which is never read.
                 self.tickets |= 1 << self.ticket(index);
                 match next_write(owner) {
                     At::Done => At::Done,
@@ -387,7 +387,7 @@ pub(super) fn ticket_name(ticket: usize) -> String {
     format!("t-1.{}-{nonce:016x}", owner + 1)
 }
 
-/// What a search saw.
+/// Statistics of a search.
 #[derive(Debug, Default)]
 pub(super) struct Searched {
     pub(super) states: usize,
@@ -395,7 +395,7 @@ pub(super) struct Searched {
     pub(super) most_acknowledged: u32,
 }
 
-/// Searches every schedule; or the first state found in which an acknowledged write is lost.
+/// Searches every schedule. Fails with the first state in which an acknowledged write is lost.
 pub(super) fn search(bounds: &Bounds) -> Result<Searched, Box<Model>> {
     let first = Model::new(bounds);
     let mut visited = HashSet::from([first]);
