@@ -2,10 +2,10 @@
 //! crashes in the middle of compaction, over the real journal on a volume in memory, and over
 //! `layout=kv` in directories.
 //!
-//! Every history of the journal is one thread and no real time, so its seed repeats it:
-//! `FENCEPOST_COMPACTION_SEED=17 scripts/test.sh only whitebox compaction::`. sled has threads of
-//! its own: there the seed repeats what was asked, and at which step of the volume it ended.
-//! `FENCEPOST_COMPACTION_KV=500` is how many of them there are.
+//! A journal history runs on one thread in virtual time, so its seed reproduces it:
+//! `FENCEPOST_COMPACTION_SEED=17 scripts/test.sh only whitebox compaction::`. sled has its own
+//! threads, so with `layout=kv` the seed reproduces only the operations and the crash step.
+//! `FENCEPOST_COMPACTION_KV=500` sets the number of `layout=kv` histories.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -47,7 +47,7 @@ use tokio::sync::{Notify, Semaphore};
 use uuid::Uuid;
 
 const HISTORIES: u64 = 500;
-/// Those over `layout=kv`, which take real time.
+/// Histories with `layout=kv`, which take real time.
 const KV_HISTORIES: u64 = 40;
 const SHARD: ShardId = ShardId(0);
 const LOG: LogId = LogId {
@@ -55,11 +55,11 @@ const LOG: LogId = LogId {
     partition: 0,
 };
 const KEYS: u64 = 8;
-/// Producers of transactions, and those without.
+/// IDs of the transactional producers, and of those that are only idempotent.
 const IN_TXNS: [i64; 3] = [1, 2, 3];
 const ALONE: [i64; 2] = [11, 12];
 
-/// Time that only the history moves: who sleeps lets others run.
+/// A clock that only the history advances. `sleep` just yields.
 #[derive(Debug)]
 struct HistoryClock(AtomicI64);
 
@@ -75,7 +75,7 @@ impl Clock for HistoryClock {
     }
 }
 
-/// The time of day of the history; who sleeps does so.
+/// The history's wall clock, with real monotonic time and real sleeps.
 #[derive(Debug)]
 struct SleepingClock(Arc<HistoryClock>, Arc<dyn Clock>);
 
@@ -91,7 +91,7 @@ impl Clock for SleepingClock {
     }
 }
 
-/// Every task on the one thread of the history; they end with its runtime.
+/// Runs every task on the history's thread. The tasks end with its runtime.
 #[derive(Debug)]
 struct OneThread(tokio::runtime::Handle);
 
@@ -114,7 +114,7 @@ impl Random for Seeded {
     }
 }
 
-/// The newest snapshot; what was written is durable.
+/// Keeps the newest snapshot. Every write counts as durable.
 #[derive(Debug, Default)]
 struct Kept(Mutex<Option<PartitionSnapshot>>);
 
@@ -161,35 +161,35 @@ impl StepHook for StopAt {
     }
 }
 
-/// Where a history lies.
+/// The storage of a history.
 #[derive(Debug)]
 enum Disk {
     Memory(MemoryVolume, Arc<MemoryIndex>),
     Directory(TempDir),
 }
 
-/// How the process that a history is in ends.
+/// Crashes the process at a chosen step.
 enum Stop {
-    /// At a step of the volume in memory.
+    /// At a step of the in-memory volume.
     Memory(Arc<StopAt>),
-    /// At a step of the directory, but sled's own.
+    /// At a step of the real volume. sled's own I/O is not counted.
     Directory(GateVolume),
 }
 
 impl Stop {
-    /// So many steps from now, or a part of them.
+    /// Schedules the crash `steps` steps from now, or a third of that with `layout=kv`.
     fn arm(&self, steps: u64) {
         match self {
             Self::Memory(hook) => {
                 hook.left.store(steps, Ordering::SeqCst);
                 hook.armed.store(true, Ordering::SeqCst);
             }
-            // A pass takes fewer there.
+            // A compaction pass takes fewer steps with `layout=kv`.
             Self::Directory(gate) => gate.stop_at(steps / 3),
         }
     }
 
-    /// It goes on; whether it was armed.
+    /// Cancels the crash. Returns whether one was scheduled.
     fn disarm(&self) -> bool {
         match self {
             Self::Memory(hook) => hook.armed.swap(false, Ordering::SeqCst),
@@ -208,7 +208,7 @@ impl Stop {
         }
     }
 
-    /// Whether it came when nobody waited for it.
+    /// Whether the crash has happened, possibly while no task was waiting for it.
     fn has_stopped(&self) -> bool {
         match self {
             Self::Memory(hook) => hook.stopped.load(Ordering::SeqCst),
@@ -230,10 +230,10 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// What became of a record's transaction.
+/// The outcome of a record's transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fate {
-    /// It is in none, or in one that was committed.
+    /// The record is committed or not transactional.
     Stays,
     Aborted,
     Open,
@@ -247,7 +247,7 @@ struct Sent {
     value: Option<Bytes>,
     producer: i64,
     fate: Fate,
-    /// When the first pass behind it began.
+    /// When the first compaction pass after its append began.
     looked_at: Option<i64>,
 }
 
@@ -260,11 +260,11 @@ struct Producer {
     /// Whether the last transaction that it ended was aborted.
     has_aborted: bool,
     txn_seq: u64,
-    /// Its last batch, and where that is.
+    /// Its last batch and that batch's base offset.
     last: Option<(BatchSpec, i64)>,
 }
 
-/// What was looked for, over all histories.
+/// Counts the cases that the histories exercised.
 #[derive(Debug, Default)]
 struct Tally {
     passes: u64,
@@ -274,7 +274,7 @@ struct Tally {
     aborted_gone: u64,
     markers_gone: u64,
     duplicates: u64,
-    /// Producers that the log alone told of.
+    /// Producers whose state was rebuilt from the log without a snapshot.
     from_the_log: u64,
 }
 
@@ -292,9 +292,9 @@ struct History {
     markers: BTreeSet<i64>,
     producers: BTreeMap<i64, Producer>,
     log_start: i64,
-    /// Whether the snapshot is lost: the log alone tells of producers.
+    /// Whether the snapshot is lost, so that producer state must be rebuilt from the log.
     lost: bool,
-    /// What the partition knew of producers, and its bounds.
+    /// The partition's last producer state, high watermark and last stable offset.
     known: (BTreeMap<ProducerId, ProducerEntry>, i64, i64),
     tally: Tally,
 }
@@ -304,7 +304,7 @@ enum End {
     Done,
 }
 
-/// Says which history it was.
+/// Prints the history's seed if the test panics.
 struct Announced(u64);
 
 impl std::ops::AddAssign for Tally {
@@ -328,8 +328,8 @@ impl Drop for Announced {
     }
 }
 
-/// All histories, each on a disk of its own, and what was looked for in them; `None` where only one
-/// was asked for.
+/// Runs `count` histories, each on its own disk, and returns their totals. Returns `None` if the
+/// environment selects a single seed.
 fn play(count: u64, disk: impl Fn() -> Disk) -> Option<Tally> {
     let only = std::env::var("FENCEPOST_COMPACTION_SEED").ok();
     let only = only.map(|seed| seed.parse::<u64>().unwrap());
@@ -350,7 +350,7 @@ fn the_compacted_log_is_what_a_naive_model_says() {
     let Some(all) = play(HISTORIES, disk) else {
         return;
     };
-    // Each of them was really looked at.
+    // Check that the histories exercised every case.
     assert!(
         all.passes > HISTORIES && all.crashes > HISTORIES / 2,
         "{all:?}"
@@ -381,7 +381,7 @@ fn with_layout_kv_the_compacted_log_is_what_a_naive_model_says() {
     assert!(all.records_gone > 10 * count, "{all:?}");
 }
 
-/// What comes due together is written anew once, however many partitions share the files.
+/// Files are rewritten once for all partitions that are due, however many share them.
 #[test]
 fn partitions_that_share_files_are_compacted_together() {
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -390,7 +390,7 @@ fn partitions_that_share_files_are_compacted_together() {
     runtime.block_on(together(runtime.handle(), 1 << 20));
 }
 
-/// The shared pass ends after a few keys, and each log is read on from there.
+/// The shared pass ends after a few keys, and each log is then read separately from there.
 #[test]
 fn partitions_are_compacted_when_the_shared_pass_runs_out_of_memory() {
     let runtime = tokio::runtime::Builder::new_current_thread()
@@ -477,7 +477,7 @@ async fn together(handle: &tokio::runtime::Handle, budget: usize) {
         .join("journal");
     let files = volume.list(&journal).await.unwrap().len();
     assert!(files > 3, "{files}");
-    // None more than once, and not the one that is being written, which is new.
+    // No file is rewritten twice, and the new active file is not rewritten.
     let written = counters.rewrites.load(Ordering::SeqCst);
     assert!(written > 0, "nothing was written anew");
     assert!(
@@ -487,7 +487,7 @@ async fn together(handle: &tokio::runtime::Handle, budget: usize) {
     for led in &leds {
         let (seen, _) = read(led, Isolation::ReadUncommitted).await;
         let left: Vec<i64> = seen.iter().map(|seen| seen.0).collect();
-        // The last batch is left alone, and so is what only it makes old.
+        // The last batch is not compacted, so the record that only it supersedes is kept too.
         assert_eq!(left, [17, 18, 19]);
     }
 }
@@ -537,7 +537,7 @@ fn run(seed: u64, disk: Disk) -> Tally {
             .build()
             .unwrap();
         let end = runtime.block_on(history.session(runtime.handle()));
-        // Nothing of the process happens any more.
+        // Dropping the runtime ends all tasks of the process.
         drop(runtime);
         match end {
             End::Done => return history.tally,
@@ -557,7 +557,7 @@ impl History {
         let Disk::Memory(volume, index) = &mut self.disk else {
             return;
         };
-        // What was acknowledged under flush.policy=os outlives no power cut.
+        // With flush.policy=os, acknowledged writes need not survive a power cut.
         if self.flush == FlushPolicy::Fsync && self.rng.bool() {
             volume.power_cut(self.rng.u64(..));
         }
@@ -566,7 +566,7 @@ impl History {
         }
     }
 
-    /// A process: its surroundings, its store, and how it ends.
+    /// Creates the environment, store and crash trigger of a new process.
     fn process(&mut self, handle: &tokio::runtime::Handle) -> (Env, Arc<dyn LogStore>, Stop) {
         let mut env = Env {
             clock: Arc::clone(&self.clock) as Arc<dyn Clock>,
@@ -616,7 +616,7 @@ impl History {
         let Disk::Directory(dir) = &mut self.disk else {
             return end;
         };
-        // What a process leaves that is killed there; then its threads may end too.
+        // Copy the files as a kill would leave them. Only then may the store's threads finish.
         let left = tempfile::tempdir().unwrap();
         if matches!(end, End::Crashed) {
             copy(dir.path(), left.path());
@@ -630,12 +630,12 @@ impl History {
         end
     }
 
-    /// Works on what is there, until the process ends.
+    /// Runs random operations on the partition until the process crashes or the history ends.
     async fn lives(&mut self, env: &Env, store: Arc<dyn LogStore>, stop: &Stop) -> End {
         let led = self.lead(env, store).await;
         self.check(&led, None).await;
         let mut left = self.rng.u32(10..60);
-        // A history ends without a crash, and sooner or later it does end.
+        // At most four processes crash, so every history ends.
         let mut crashes = self.instance < 5 && self.rng.u8(..4) > 0;
         while left > 0 || crashes {
             left = left.saturating_sub(1);
@@ -663,7 +663,7 @@ impl History {
                 }
             }
             if stop.has_stopped() {
-                // It came behind the pass, when nobody waited for it.
+                // The crash happened in the background, after the pass.
                 return End::Crashed;
             }
         }
@@ -686,14 +686,15 @@ impl History {
         if std::mem::take(&mut self.lost) {
             self.check_log_alone(&led).await;
         } else {
-            // A log that was compacted tells of its producers what it told before.
+            // Compaction must not change the recovered producer state.
             assert_eq!(known(&led), self.known);
         }
         led
     }
 
-    /// What a log tells that was compacted and lost its snapshot: of every producer whose last
-    /// batch was not trimmed the sequence and how its transaction stands, and the bounds.
+    /// Checks the state rebuilt from a compacted log without a snapshot: the high watermark, the
+    /// last stable offset, and the sequence and transaction state of each producer whose last batch
+    /// was not trimmed.
     async fn check_log_alone(&mut self, led: &Arc<Partition>) {
         let (entries, high_watermark, last_stable) = known(led);
         assert_eq!((high_watermark, last_stable), (self.known.1, self.known.2));
@@ -703,7 +704,7 @@ impl History {
             };
             let count = i32::try_from(spec.records.len()).unwrap();
             if base + i64::from(count) <= self.log_start {
-                // Of what was trimmed nothing tells: it begins anew.
+                // The producer's batches were trimmed, so its sequence restarts at 0.
                 producer.last = None;
                 producer.next_sequence = 0;
                 continue;
@@ -718,8 +719,8 @@ impl History {
             if !producer.in_txn {
                 assert_eq!(entry.last_marker, before.last_marker, "producer {id}");
             }
-            // The same batch again, and one behind a gap.
-            // Only a coordinator can tell whether the copy of an aborted batch is a duplicate.
+            // Retry the last batch, then send one after a sequence gap. Only a coordinator can
+            // determine whether a copy of an aborted batch is a duplicate.
             if producer.in_txn || !producer.has_aborted {
                 assert_eq!(send(led, &spec.build()).await, Ok((*base, true)));
             }
@@ -730,7 +731,7 @@ impl History {
             let refused = send(led, &gap.build()).await;
             assert_eq!(refused, Err(AppendError::OutOfOrderSequence));
             if producer.txn_seq > 0 && !producer.in_txn {
-                // Its marker again is none.
+                // A repeated marker is not appended.
                 let again = marker(*id, producer.txn_seq, true);
                 let at = led.append_marker(again).outcome().await.unwrap();
                 assert_eq!(at.base_offset, -1, "producer {id}");
@@ -830,7 +831,7 @@ impl History {
         self.check(led, None).await;
     }
 
-    /// A retry of a batch that was acknowledged, whatever became of it since.
+    /// Retries acknowledged batches. They must be duplicates even if compaction has removed them.
     async fn repeat(&mut self, led: &Arc<Partition>) {
         let alone = ALONE.iter().filter_map(|id| self.producers.get(id));
         for (spec, base) in alone.filter_map(|producer| producer.last.as_ref()) {
@@ -923,7 +924,7 @@ impl History {
                 sent.value.is_none(),
                 "the newest of {key:?}, {offset}, is gone"
             );
-            // So long from when it was first alone, not from when it was sent.
+            // delete.retention.ms counts from the first compaction pass, not from the append.
             let horizon = sent.looked_at.map(|at| at + self.delete_retention_ms);
             assert!(
                 horizon.is_some_and(|horizon| now >= horizon),
@@ -978,7 +979,7 @@ fn known(led: &Partition) -> (BTreeMap<ProducerId, ProducerEntry>, i64, i64) {
     (entries, visible.high_watermark, visible.last_stable)
 }
 
-/// Base offset of a batch, and whether it was there already.
+/// Appends a batch. Returns its base offset and whether it was a duplicate.
 async fn send(led: &Arc<Partition>, bytes: &Bytes) -> Result<(i64, bool), AppendError> {
     let batch = Batch::parse(bytes.clone()).unwrap();
     let ticket = led.append_opening(&batch, Opening::Unverified, Admitted::default());
@@ -986,7 +987,8 @@ async fn send(led: &Arc<Partition>, bytes: &Bytes) -> Result<(i64, bool), Append
     Ok((appended.base_offset, appended.duplicate_of.is_some()))
 }
 
-/// What a client sees that reads from the start on, a few batches at a time; and the markers.
+/// Reads the whole log as a consumer does, a few batches at a time. Returns the records and the
+/// offsets of the markers.
 async fn read(led: &Partition, isolation: Isolation) -> (Vec<Seen>, BTreeSet<i64>) {
     let (mut seen, mut markers) = (Vec::new(), BTreeSet::new());
     let mut next = led.visible().log_start;

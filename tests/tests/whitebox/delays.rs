@@ -1,5 +1,5 @@
-//! A disk that takes its time: requests that say how long they wait are answered by then, and what
-//! comes meanwhile shares the next sync.
+//! A slow disk. Requests with a timeout get a response in time, and requests that arrive during a
+//! sync share the next one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -28,11 +28,11 @@ use tests::raw::{RawClient, group, ops};
 use crate::admin_http::kit::ask;
 use tokio::sync::watch;
 
-/// Holds syncs while it is shut; counts those of journal files.
+/// Blocks syncs while it is closed, and counts the syncs of journal files.
 #[derive(Debug)]
 struct Gate {
     open: watch::Sender<bool>,
-    /// For those of journal files, whatever `open` says.
+    /// Lets journal syncs proceed even while `open` is false.
     journal_open: watch::Sender<bool>,
     journal: AtomicU64,
 }
@@ -49,7 +49,7 @@ impl StepHook for Gate {
         }
         Box::pin(async move {
             if waits {
-                // Gone with the test.
+                // The senders are dropped when the test ends.
                 tokio::select! {
                     opened = open.wait_for(|open| *open) => drop(opened),
                     opened = journal_open.wait_for(|open| *open), if of_journal => drop(opened),
@@ -60,7 +60,7 @@ impl StepHook for Gate {
     }
 }
 
-/// A broker on a volume behind a gate that is open.
+/// Starts a broker on a gated volume, with the gate open.
 async fn gated(dir: &tempfile::TempDir) -> (Gateway, Arc<Gate>) {
     let gate = Arc::new(Gate {
         open: watch::Sender::new(true),
@@ -82,9 +82,8 @@ async fn metric(gateway: &Gateway, name: &str) -> u64 {
     line.rsplit(' ').next().unwrap().parse().unwrap()
 }
 
-/// Puts a request that may overlap behind what was sent on each connection, and awaits that all of
-/// these are under way: then everything before them is ordered, and its answer waits for nothing
-/// but the disk.
+/// Sends a Heartbeat on each connection and waits until all are in flight. Every earlier request
+/// has then been ordered, and waits only for the disk.
 async fn all_ordered(gateway: &Gateway, clients: &mut [RawClient]) {
     for client in &mut *clients {
         let request = HeartbeatRequest::default();
@@ -93,7 +92,7 @@ async fn all_ordered(gateway: &Gateway, clients: &mut [RawClient]) {
     under_way(gateway, "Heartbeat", clients.len() as u64).await;
 }
 
-/// Awaits that so many requests of a kind are under way.
+/// Waits until `count` requests of `api` are in flight.
 async fn under_way(gateway: &Gateway, api: &str, count: u64) {
     let name = format!("fencepost_requests_inflight{{api=\"{api}\"}}");
     let mut pace = tokio::time::interval(Duration::from_millis(20));
@@ -102,7 +101,7 @@ async fn under_way(gateway: &Gateway, api: &str, count: u64) {
     }
 }
 
-/// Codes and log starts of partitions 0 and 1.
+/// Sends DeleteRecords. Returns the error codes and log start offsets of partitions 0 and 1.
 async fn delete(client: &mut RawClient, timeout_ms: i32) -> Vec<(i16, i64)> {
     let partitions = [0, 1].map(|index| {
         DeleteRecordsPartition::default()
@@ -169,8 +168,8 @@ fn batch(producer_id: i64, base_sequence: i32) -> bytes::Bytes {
     spec.build()
 }
 
-/// What is in flight together is synced in two rounds at most: what came while the first was
-/// synced is in the second, of however many clients it is.
+/// Concurrent batches need at most two group commits. All batches that arrive during the first sync
+/// go into the second, however many clients sent them.
 #[tokio::test(flavor = "multi_thread")]
 async fn batches_that_come_while_the_disk_is_busy_share_a_sync() {
     let dir = tempfile::tempdir().unwrap();
@@ -180,7 +179,7 @@ async fn batches_that_come_while_the_disk_is_busy_share_a_sync() {
     ops::create_topic(&mut client, "shared", 1, &[])
         .await
         .unwrap();
-    // Of one producer on one connection, and of many with one each.
+    // One producer on one connection, then many producers with a connection each.
     for (connections, each) in [(1, 5), (64, 1)] {
         let mut clients = Vec::new();
         for _ in 0..connections {
@@ -249,7 +248,7 @@ fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-/// A TxnOffsetCommit that adds its group to the transaction itself, for v5.
+/// A TxnOffsetCommit request for v5, which implicitly adds the group to the transaction.
 fn staging((pid, epoch): Session, offset: i64) -> TxnOffsetCommitRequest {
     let partition = TxnOffsetCommitRequestPartition::default().with_committed_offset(offset);
     let topic = TxnOffsetCommitRequestTopic::default()
@@ -263,7 +262,7 @@ fn staging((pid, epoch): Session, offset: i64) -> TxnOffsetCommitRequest {
         .with_topics(vec![topic])
 }
 
-/// Code and offset of partition 0, where what is staged is told.
+/// Sends OffsetFetch with `require_stable`. Returns the error code and offset of partition 0.
 async fn stable(client: &mut RawClient) -> (i16, i64) {
     let topic = OffsetFetchRequestTopic::default()
         .with_name(ops::topic_name("cut"))
@@ -278,8 +277,8 @@ async fn stable(client: &mut RawClient) -> (i16, i64) {
     partitions.next().unwrap_or((answer.error_code, -1))
 }
 
-/// A request that was ordered is settled, wherever its connection is lost: a transaction that is
-/// ended over another one has all that was begun of it.
+/// A request that has been ordered completes even if its connection is lost. A transaction that is
+/// ended on another connection therefore includes it.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_a_lost_connection_staged_is_in_its_transaction() {
     let dir = tempfile::tempdir().unwrap();
@@ -302,7 +301,7 @@ async fn what_a_lost_connection_staged_is_in_its_transaction() {
     lost.send(&staging(session, 8), 5).await.unwrap();
     under_way(&gateway, "TxnOffsetCommit", 1).await;
     lost.reset().unwrap();
-    // The answer to the first finds nobody, while the second waits for the disk.
+    // The Produce response hits the closed connection while TxnOffsetCommit waits for the disk.
     gate.journal_open.send_replace(true);
     let mut pace = tokio::time::interval(Duration::from_millis(20));
     for _ in 0..500 {

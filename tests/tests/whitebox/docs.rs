@@ -129,7 +129,8 @@ fn compatibility() {
     assert_eq!(runs.len(), ALL.len(), "suites that are gone");
 }
 
-/// What Kafka serves and Fencepost does not is listed with a reason, and nothing else is.
+/// `LACKING` lists exactly the APIs that Kafka serves and Fencepost lacks, or has in older
+/// versions.
 #[test]
 fn apis_that_are_lacking() {
     use std::collections::BTreeMap;

@@ -1,12 +1,12 @@
-//! Power cuts on ext4: nothing that was acknowledged or shown is lost, whenever they come, also
-//! after a kill and a restart.
+//! Power cuts on ext4. No acknowledged or consumed record may be lost, whenever the cut happens,
+//! including after a kill and a restart.
 //!
-//! `POWER_CUTS` says how many for each layout (default 100) and `POWER_CUTS_SEED` with which seed.
+//! `POWER_CUTS` sets the number of cuts per layout (default 100), and `POWER_CUTS_SEED` the seed.
 
 use blackbox::{env_number, tell};
 use tests::cuts::{Plan, run};
 
-/// Disks that are worked on at once: each waits for most of its time.
+/// Disks that are tested in parallel, because each mostly waits.
 const LANES: u32 = 3;
 
 fn cut(store: &str) {
@@ -38,7 +38,7 @@ fn layout_kv_keeps_what_was_promised() {
     cut("sled:?layout=kv");
 }
 
-/// The same cuts find it out when what is acknowledged is not synced.
+/// Proves that the test can fail: it must detect acknowledged writes that were not synced.
 #[test]
 #[ignore = "stage power-cuts: needs root"]
 fn what_is_not_synced_is_missed() {

@@ -1,5 +1,5 @@
-//! What its storage closed opens again by itself: the real services on a volume in memory that
-//! fails as it is told to.
+//! Partitions and shards reopen automatically after a storage error. The real services run on an
+//! in-memory volume with injected faults.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -23,9 +23,9 @@ use tests::raw::ops;
 /// Fails steps on journal files.
 #[derive(Debug, Default)]
 struct Faults {
-    /// Writes find no space.
+    /// Writes fail because the disk is full.
     full: AtomicBool,
-    /// Syncs fail, and no file can be made: the shard can't go on.
+    /// Syncs and file creation fail, which takes the shard offline.
     broken: AtomicBool,
 }
 
@@ -74,7 +74,7 @@ async fn create(broker: &Arc<Broker>, name: &str) {
     broker.create_topic(new, false).await.unwrap();
 }
 
-/// Sends a batch of producer 7; code and base offset.
+/// Sends a batch as producer 7. Returns the error code and base offset.
 async fn produce(broker: &Arc<Broker>, topic: &str, sequence: i32) -> (i16, i64) {
     let spec = BatchSpec {
         producer_id: 7,
@@ -112,7 +112,7 @@ async fn produce(broker: &Arc<Broker>, topic: &str, sequence: i32) -> (i16, i64)
     (partition.error_code, partition.base_offset)
 }
 
-/// Sends until it is taken; every refusal must be one that a client repeats.
+/// Retries until the batch is accepted. Every error must be retriable.
 async fn until_taken(broker: &Arc<Broker>, topic: &str, sequence: i32) -> i64 {
     let mut pace = tokio::time::interval(Duration::from_millis(20));
     for _ in 0..2000 {
@@ -144,7 +144,7 @@ async fn a_partition_that_was_made_on_a_full_disk_opens_when_there_is_space() {
     while broker.condition().offline > 0 {
         pace.tick().await;
     }
-    // What was in flight behind the refused batch does not take its place.
+    // A batch that was in flight after the rejected one must not take its offset.
     assert_eq!(produce(broker, "made", 1).await.0, 6);
     assert_eq!(until_taken(broker, "made", 0).await, 0);
     assert_eq!(until_taken(broker, "made", 1).await, 1);

@@ -1,4 +1,4 @@
-//! The stores on real servers: the conformance suite, and requests that go astray.
+//! The stores on real servers: the conformance suite, and lost or delayed requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ const LOG: LogId = LogId {
     topic: Uuid::from_u128(1),
     partition: 0,
 };
-/// The topic of `World`'s logs. It is part of every round that changes one.
+/// The topic of `World`'s logs. Its name appears in every group commit that changes one.
 const TOPIC: &str = "orders";
 
 #[derive(Debug)]

@@ -3,13 +3,13 @@
 
 use tests::sim::scenario;
 
-/// Seeds of the long run; faults of transactions and groups are found within them.
+/// Seeds of the long run. They must detect the planted faults in transactions and groups.
 const SEEDS: u64 = 300;
-/// Seeds that faults of the log, of its owners and of idempotence are found within.
+/// Seeds that must detect the planted faults in the log, ownership and idempotence.
 const LOG_SEEDS: u64 = 200;
 /// Seeds with three brokers in the long run.
 const TRIO_SEEDS: usize = 30;
-/// Tests that share them: the test runner gives each a thread.
+/// The seeds are split among this many tests, so that they run in parallel.
 const PARTS: u64 = 4;
 
 /// The one seed to run, if the environment names one.
@@ -91,7 +91,7 @@ mod planted {
 
     use super::{LOG_SEEDS, SEEDS, scenario};
 
-    /// Seeds that must be enough.
+    /// The number of seeds within which `fault` must be detected.
     fn within(fault: Fault) -> u64 {
         match fault {
             Fault::WindowBeforeCommit
@@ -106,7 +106,8 @@ mod planted {
         }
     }
 
-    /// Plants `fault` on this thread, which is one world at a time, and looks for a seed.
+    /// Plants `fault` on this thread, which runs one simulation at a time, and searches for a seed
+    /// that detects it.
     fn is_found(fault: Fault) {
         assert!(Fault::ALL.contains(&fault));
         plant(Some(fault));

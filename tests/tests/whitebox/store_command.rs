@@ -1,4 +1,4 @@
-//! `fencepost store`: what it says of a store, of a damaged one, and of one in use.
+//! `fencepost store` on a healthy store, a corrupt store, and a store that is in use.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -29,7 +29,7 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8(bytes.to_vec()).unwrap()
 }
 
-/// The lines that a command that went well printed.
+/// Asserts that the command succeeded, and parses its output as JSON lines.
 fn lines(output: &Output) -> Vec<Value> {
     assert!(output.status.success(), "{}", text(&output.stderr));
     let lines = text(&output.stdout);
@@ -51,7 +51,7 @@ async fn produce(client: &mut RawClient, topic: &str, records: &[&[u8]]) {
     assert_eq!(sent.error_code, 0);
 }
 
-/// A data directory with three batches of one topic and one of another; its broker runs.
+/// Starts a broker, and writes three batches to one topic and one batch to another.
 async fn filled(dir: &Path) -> (Gateway, PathBuf) {
     filled_on(dir, false).await
 }
@@ -139,7 +139,7 @@ async fn a_stopped_store_is_checked_dumped_and_exported_and_not_changed() {
     assert_eq!(tree(&data_dir), before);
 }
 
-/// A record of a transaction in `orders`, which is ended so, if it is.
+/// Writes one transactional record to `orders`. Then commits or aborts if `end` is set.
 async fn transaction(client: &mut RawClient, id: &'static str, end: Option<bool>) {
     let transactional_id = TransactionalId(StrBytes::from_static_str(id));
     let request = InitProducerIdRequest::default()
@@ -210,7 +210,7 @@ async fn an_export_tells_what_became_of_transactions() {
         values(&committed),
         ["one", "two", "three", "five", "counts", "counts"]
     );
-    // A marker may lie in what can't be read.
+    // The corrupt range may contain a marker.
     let journal = data_dir.join("__store/shard-0/journal");
     for entry in std::fs::read_dir(&journal).unwrap() {
         let path = entry.unwrap().path();
@@ -230,7 +230,7 @@ async fn an_export_tells_what_became_of_transactions() {
     );
 }
 
-/// Flips a bit in the batch of the offsets 2 and 3 of `orders`; the file.
+/// Flips a bit in the batch with offsets 2 and 3 of `orders`. Returns the file's path.
 fn damage(data_dir: &Path) -> PathBuf {
     let journal = data_dir.join("__store/shard-0/journal");
     let files = std::fs::read_dir(&journal).unwrap();
@@ -261,13 +261,13 @@ async fn damage_is_found_with_its_path_and_the_rest_is_shown() {
     assert_hole(&data_dir, "orders-0");
     let part = ["export", "orders", "--upto", "2"];
     assert_eq!(lines(&store(&data_dir, &part)).len(), 2);
-    // A damaged log may lack its end.
+    // The command still fails, because a corrupt log may have lost its end.
     let shown = store(&data_dir, &["export", "orders", "--from", "4"]);
     assert_eq!(shown.status.code(), Some(1));
     assert_eq!(text(&shown.stdout).lines().count(), 1);
 }
 
-/// Of `orders` the batch of the offsets 2 and 3 can't be read: all others are shown.
+/// Asserts that offsets 2 and 3 of `orders` are reported as unreadable, and the rest is printed.
 fn assert_hole(data_dir: &Path, name: &str) {
     for (arguments, field, expected) in [
         (&["export", "orders"][..], "offset", &[0_i64, 1, 4][..]),
@@ -298,7 +298,7 @@ async fn what_is_left_of_a_log_that_is_offline_is_shown() {
     assert_eq!(lines(&store(&data_dir, &["export", "other"])).len(), 1);
 }
 
-/// Whether this process was started to outlive its terminal.
+/// Whether this process ignores SIGHUP, as it does under `nohup`.
 fn ignores_hang_up() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
@@ -319,7 +319,7 @@ async fn databases_of_kv_are_read_too() {
         .await
         .unwrap();
     produce(&mut client, "small", &[b"one", b"two"]).await;
-    // In pieces, and more than is read at once.
+    // These batches are stored in chunks, and exceed the size of one read.
     let large = vec![b'x'; 700_000];
     for _ in 0..2 {
         produce(&mut client, "small", &[&large]).await;
@@ -361,7 +361,7 @@ async fn databases_of_kv_are_read_too() {
     assert_eq!(tree(&data_dir), before);
     for signal in ["TERM", "INT", "HUP", "KILL"] {
         if signal == "HUP" && ignores_hang_up() {
-            // So does what is started here, which goes on then.
+            // The child would inherit that, and keep running.
             continue;
         }
         let mut command = Command::new(binary().unwrap());
@@ -369,7 +369,7 @@ async fn databases_of_kv_are_read_too() {
         command.arg("store").arg("--data-dir").arg(&data_dir);
         command.args(["export", "small"]).stdout(Stdio::piped());
         let mut running = command.spawn().unwrap();
-        // It prints more than a pipe takes: with the copy there, it waits for a reader.
+        // The output exceeds the pipe buffer, so the command blocks while its database copy exists.
         running
             .stdout
             .as_mut()
@@ -377,7 +377,7 @@ async fn databases_of_kv_are_read_too() {
             .read_exact(&mut [0])
             .unwrap();
         assert_eq!(std::fs::read_dir(&scratch).unwrap().count(), 1);
-        // Another one leaves it alone.
+        // A concurrent command must not remove that copy.
         assert!(kv(&["check"]).status.success());
         assert_eq!(std::fs::read_dir(&scratch).unwrap().count(), 1);
         let pid = running.id().to_string();
@@ -385,7 +385,7 @@ async fn databases_of_kv_are_read_too() {
         assert!(killed.unwrap().success());
         let ended = running.wait().unwrap();
         if signal == "KILL" {
-            // Its copy goes with the next command.
+            // The next command removes the leftover copy.
             assert_eq!(std::fs::read_dir(&scratch).unwrap().count(), 1);
             assert!(kv(&["check"]).status.success());
         } else {
@@ -393,7 +393,7 @@ async fn databases_of_kv_are_read_too() {
         }
         assert_eq!(std::fs::read_dir(&scratch).unwrap().count(), 0);
     }
-    // Where the database can't be read, nothing is said of what is in it.
+    // If the database is unreadable, the command must not claim that a topic is missing.
     std::fs::remove_file(data_dir.join("__store/shard-0/kv/rounds")).unwrap();
     let checked = kv(&["check"]);
     assert_eq!(checked.status.code(), Some(1));
@@ -445,7 +445,7 @@ async fn a_log_that_lost_its_end_is_found() {
     );
 }
 
-/// A number in a file gets another value; behind it stands the checksum of either content.
+/// Replaces `from` with `to` in a file. Updates the checksum only if `with_sum` is set.
 fn rewrite(path: &Path, from: &str, to: &str, with_sum: bool) {
     let file = std::fs::read(path).unwrap();
     let content = text(file.trim_ascii_end());
@@ -507,7 +507,7 @@ async fn a_manifest_that_is_damaged_or_tells_of_more_is_found() {
             assert!(said.contains("problems found: 1"), "{said}");
             std::fs::write(&manifest, &whole).unwrap();
         }
-        // Beside a log that is gone.
+        // A manifest whose log is missing.
         let lost = data_dir.join("orders/7");
         std::fs::create_dir(&lost).unwrap();
         std::fs::write(lost.join("manifest.json"), &whole).unwrap();
@@ -515,7 +515,7 @@ async fn a_manifest_that_is_damaged_or_tells_of_more_is_found() {
         assert!(said.contains("\norders/7/manifest.json: the log of orders-7"));
         assert!(said.contains("problems found: 1"), "{said}");
         std::fs::remove_dir_all(&lost).unwrap();
-        // Of another topic that had the name.
+        // A manifest of an earlier topic with the same name.
         let id = text(&whole);
         let id = id.split('"').rev().nth(1).unwrap().to_owned();
         rewrite(&manifest, &id, "12345678-9abc-4def-8123-456789abcdef", true);
@@ -530,9 +530,9 @@ async fn a_manifest_that_is_damaged_or_tells_of_more_is_found() {
     }
 }
 
-/// A group with an offset, and a transactional id of which there is a second session.
+/// Commits an offset for a group, and initializes a transactional ID twice.
 async fn coordinated(client: &mut RawClient) {
-    // Coordinators load after the broker is ready. The second session comes after this one.
+    // Coordinators load after the broker is ready. This loop also starts the first session.
     let mut pace = tokio::time::interval(Duration::from_millis(20));
     for _ in 0..3000 {
         if offset(client).await != 14 && session(client, Some("payments")).await != 14 {
@@ -553,7 +553,7 @@ async fn coordinated(client: &mut RawClient) {
     assert_eq!(session(client, Some("payments")).await, 0);
 }
 
-/// The code of a new session, of a transactional id or of none.
+/// Sends InitProducerId and returns the error code.
 async fn session(client: &mut RawClient, id: Option<&'static str>) -> i16 {
     let id = id.map(|id| TransactionalId(StrBytes::from_static_str(id)));
     let request = InitProducerIdRequest::default()
@@ -562,7 +562,7 @@ async fn session(client: &mut RawClient, id: Option<&'static str>) -> i16 {
     client.call(&request, 4).await.unwrap().error_code
 }
 
-/// The code of the group's offset.
+/// Sends OffsetFetch and returns the group's error code.
 async fn offset(client: &mut RawClient) -> i16 {
     let group = OffsetFetchRequestGroup::default()
         .with_group_id(GroupId(StrBytes::from_static_str("readers")));
@@ -570,7 +570,7 @@ async fn offset(client: &mut RawClient) -> i16 {
     client.call(&request, 8).await.unwrap().groups[0].error_code
 }
 
-/// Whether a broker on a copy of the data directory calls anything damaged.
+/// Whether a broker on a copy of the data directory reports corruption or fails to start.
 async fn broker_says_damaged(data_dir: &Path, options: &GatewayOptions) -> bool {
     let dir = tempfile::tempdir().unwrap();
     let copy = dir.path().join("data");
@@ -582,7 +582,7 @@ async fn broker_says_damaged(data_dir: &Path, options: &GatewayOptions) -> bool 
     let Ok(mut gateway) = Gateway::start(&copy, options) else {
         return true;
     };
-    // What is read behind the start was read when it is answered; what is damaged is not.
+    // Some files are loaded after startup. Wait until requests succeed or corruption is reported.
     let mut client = RawClient::connect(gateway.address()).await.unwrap();
     let mut pace = tokio::time::interval(Duration::from_millis(20));
     let damaged = |gateway: &Gateway| gateway.counter("fencepost_damaged_files").unwrap() > 0;
@@ -632,7 +632,8 @@ async fn check_and_the_broker_agree_on_what_is_damaged() {
         assert!(!broker_says_damaged(&data_dir, &options).await);
         for (path, content) in tree(&data_dir) {
             let name = path.strip_prefix(&data_dir).unwrap().display().to_string();
-            // The index is made anew; what is empty is a name only; owners are a hundred alike.
+            // Skip the index, which is rebuilt, and empty files. Sample the 100 similar owner
+            // files.
             let alike = name.contains("-slot-") && name.ends_with("current.json");
             if name.starts_with("index/")
                 || content.is_empty()
@@ -656,7 +657,7 @@ async fn check_and_the_broker_agree_on_what_is_damaged() {
                 let of_check = checked.status.code() == Some(1);
                 let of_broker = broker_says_damaged(&data_dir, &options).await;
                 let said = text(&checked.stderr);
-                // Of what journals and databases hold, a check may know more than a start reads.
+                // In journals and databases, `check` may read more than startup does.
                 let more = of_check && name.starts_with("__store/");
                 assert!(
                     of_check == of_broker || more,

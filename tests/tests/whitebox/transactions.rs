@@ -1,5 +1,6 @@
-//! Transactions below the wire: the services of one broker as production composes them, on a volume
-//! in memory that outlives kill -9 and power cuts. The coordinator is asked as handlers ask it.
+//! Transactions without the network layer. One broker's services run as in production, on an
+//! in-memory volume that survives kill -9 and power cuts. Tests call the coordinator as handlers
+//! do.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -33,23 +34,23 @@ use tests::raw::batch::{BatchSpec, Record};
 use tests::raw::ops;
 use tokio::sync::{Notify, watch};
 
-/// How the volume of one process behaves.
+/// Faults injected into the volume of one process.
 #[derive(Debug, Default)]
 struct Steps {
-    /// The process is dead: nothing that it still does happens.
+    /// The process is dead: none of its further steps take effect.
     dead: AtomicBool,
     /// Journal files can't be written.
     no_journal: AtomicBool,
     /// Group slots can't be taken over.
     no_groups: AtomicBool,
-    /// The process dies at the step of this number that changes something, if it is counted.
+    /// While `counts` is set, the process dies after this many more write steps.
     dies_at: AtomicI64,
     counts: AtomicBool,
-    /// It has died so.
+    /// Notified when the process dies at that step.
     died: Notify,
-    /// Steps on files of fences.
+    /// The number of write steps on fence files.
     fences: AtomicU32,
-    /// Steps below this wait.
+    /// Steps whose path contains this string wait.
     stalled: watch::Sender<Option<String>>,
     /// Steps that have begun to wait.
     held: AtomicU32,
@@ -87,14 +88,14 @@ impl StepHook for Steps {
         let held = !goes_on(&stalled.borrow());
         self.held.fetch_add(u32::from(held), Ordering::SeqCst);
         Box::pin(async move {
-            // One that is never released waits for ever.
+            // A step that is never released waits forever.
             drop(stalled.wait_for(goes_on).await);
             outcome
         })
     }
 }
 
-/// A clock that is so slow that nobody gives a coordinator up.
+/// A clock so slow that no request to the coordinator times out.
 #[derive(Debug)]
 struct Patient(Arc<dyn Clock>);
 
@@ -114,7 +115,7 @@ impl Clock for Patient {
     }
 }
 
-/// A clock that goes ahead when it is told to.
+/// A clock whose wall time a test can move forward.
 #[derive(Debug)]
 struct Ahead {
     clock: Arc<dyn Clock>,
@@ -135,14 +136,14 @@ impl Clock for Ahead {
     }
 }
 
-/// What outlives processes.
+/// The storage that survives restarts.
 struct Site {
     volume: MemoryVolume,
     identity: Arc<MemoryIdentity>,
     processes: AtomicU32,
 }
 
-/// A process.
+/// One run of the broker.
 struct Process {
     running: Running,
     steps: Arc<Steps>,
@@ -203,7 +204,7 @@ impl Site {
     }
 }
 
-/// No pass begins by itself.
+/// A config in which no periodic pass runs during a test.
 fn config() -> BootConfig {
     let mut config = lone::config();
     let broker = &mut config.broker;
@@ -221,7 +222,7 @@ impl Process {
         self.steps.dead.store(true, Ordering::SeqCst);
     }
 
-    /// Waits for what comes without being asked for.
+    /// Polls until the condition holds.
     async fn until(&self, is: impl Fn(&Self) -> bool) {
         let mut pace = tokio::time::interval(Duration::from_millis(5));
         for _ in 0..12_000 {
@@ -314,8 +315,8 @@ impl Process {
         entry.unwrap().state
     }
 
-    /// Sends a batch of one record; code and base offset, once a coordinator that is slow to be
-    /// asked about it has answered.
+    /// Produces one record, and retries while verification is pending. Returns the error code and
+    /// base offset.
     async fn produce(
         &self,
         version: i16,
@@ -345,7 +346,7 @@ impl Process {
         produced(self.order(&context, id, topic, batch).await).await
     }
 
-    /// The first stage of a request with a batch of one record.
+    /// Runs the first, ordered stage of a Produce request with one record.
     async fn order(
         &self,
         context: &RequestContext,
@@ -369,7 +370,7 @@ impl Process {
     }
 }
 
-/// What a coordinator answers once what passes has passed.
+/// Calls the coordinator, and retries on retriable errors.
 async fn settled<T>(ask: impl AsyncFn() -> Result<T, TxnError>) -> Result<T, TxnError> {
     let mut pace = tokio::time::interval(Duration::from_millis(50));
     for _ in 0..600 {
@@ -387,7 +388,7 @@ async fn settled<T>(ask: impl AsyncFn() -> Result<T, TxnError>) -> Result<T, Txn
     panic!("the coordinator still asks for a retry");
 }
 
-/// Code and base offset of the one batch of a request.
+/// The error code and base offset of the request's only batch.
 async fn produced(staged: Staged<ApiResponse>) -> (i16, i64) {
     let Staged::Later(answer) = staged else {
         panic!("{staged:?}");
@@ -436,7 +437,7 @@ fn ends(led: &Partition) -> (i64, i64) {
     (visible.high_watermark, visible.last_stable)
 }
 
-/// Direction and number of every marker in the log, with its offset.
+/// The offset, outcome and transaction number of every marker in the log.
 async fn markers(led: &Partition) -> Vec<(i64, bool, Option<u64>)> {
     let read = led.read(0, 1 << 20, Isolation::ReadUncommitted).await;
     let read = read.unwrap();
@@ -454,12 +455,14 @@ async fn a_first_batch_below_v12_must_be_of_the_transaction() {
     let one = site.start().await;
     let (a, b) = (one.create("a").await, one.create("b").await);
     let me = one.init("tx").await.unwrap();
-    // In no transaction: by version, as Kafka answers. Nothing is appended.
+    // No transaction is open. As in Kafka, the error depends on the version: `INVALID_TXN_STATE
+    // (48)` or `TRANSACTION_ABORTABLE (120)`.
     for (version, code) in [(9, 48), (10, 48), (11, 120)] {
         let sent = one.produce(version, Some("tx"), "a", (me, 0)).await;
         assert_eq!(sent, (code, -1), "v{version}");
     }
-    // T13, and the epoch: whoever asks is not the session.
+    // A wrong producer ID or transactional ID gets `INVALID_PRODUCER_ID_MAPPING (49)`, and a wrong
+    // epoch gets `INVALID_PRODUCER_EPOCH (47)`.
     let other = session(me.pid.0 + 1, 0);
     assert_eq!(one.produce(9, Some("tx"), "a", (other, 0)).await.0, 49);
     assert_eq!(one.produce(9, Some("none"), "a", (me, 0)).await.0, 49);
@@ -469,20 +472,20 @@ async fn a_first_batch_below_v12_must_be_of_the_transaction() {
             .0,
         47
     );
-    // T34.
+    // The rejected batches were not appended.
     assert_eq!(ends(&a), (0, 0));
     assert_eq!(one.add("tx", me, &["a"]).await, Ok(Added::InTxn(1)));
     assert_eq!(one.produce(9, Some("tx"), "a", (me, 0)).await, (0, 0));
     assert_eq!(one.produce(9, Some("tx"), "a", (me, 1)).await, (0, 1));
     assert_eq!(one.produce(9, Some("tx"), "b", (me, 0)).await, (48, -1));
-    // T35: an open transaction refuses what is outside of it.
+    // While its transaction is open, the producer's non-transactional batches are rejected.
     assert_eq!(one.produce(9, None, "a", (me, 2)).await.0, 48);
     assert_eq!((ends(&a), ends(&b)), ((2, 0), (0, 0)));
-    // T20: the marker carries the epoch of the records.
+    // Below EndTxn v5, the marker has the same epoch as the records.
     assert_eq!(one.end("tx", 3, me, true).await, Ok(None));
     assert_eq!(ends(&a), (3, 3));
     assert_eq!(markers(&a).await, [(2, true, Some(1))]);
-    // T49: sequences go on in the next transaction of the session.
+    // Sequence numbers continue in the session's next transaction.
     assert_eq!(one.add("tx", me, &["a"]).await, Ok(Added::InTxn(2)));
     assert_eq!(one.produce(9, Some("tx"), "a", (me, 5)).await.0, 45);
     assert_eq!(one.produce(9, Some("tx"), "a", (me, 2)).await, (0, 3));
@@ -502,7 +505,7 @@ async fn without_verification_nobody_is_asked_below_v12() {
     let me = one.init("tx").await.unwrap();
     assert_eq!(one.produce(11, Some("tx"), "a", (me, 0)).await, (0, 0));
     assert_eq!(ends(&a), (1, 0));
-    // From v12 on the batch adds its partition all the same.
+    // From v12 on, the batch still adds its partition.
     let another = one.init("ty").await.unwrap();
     let a_first = one.produce(IMPLICIT, Some("ty"), "a", (another, 0)).await;
     assert_eq!((a_first, one.state("ty")), ((0, 1), TxnState::Ongoing));
@@ -515,7 +518,7 @@ async fn from_v12_on_a_first_batch_adds_its_partition() {
     let one = site.start().await;
     let (a, b) = (one.create("a").await, one.create("b").await);
     let me = one.init("tx").await.unwrap();
-    // An unknown producer begins at 0; the refused batch has no record, the partition is added.
+    // An unknown producer must start at sequence 0. The rejected batch still adds its partition.
     assert_eq!(one.produce(IMPLICIT, Some("tx"), "b", (me, 3)).await.0, 45);
     assert_eq!(
         one.produce(IMPLICIT, Some("tx"), "a", (me, 0)).await,
@@ -525,12 +528,12 @@ async fn from_v12_on_a_first_batch_adds_its_partition() {
     assert_eq!((entry.state, entry.txn_seq), (TxnState::Ongoing, 1));
     let topics: Vec<&str> = entry.partitions.keys().map(|topic| &**topic).collect();
     assert_eq!(topics, ["a", "b"]);
-    // T23: the marker carries the next epoch, of which the session is told.
+    // With EndTxn v5, the marker has the next epoch, which the response returns.
     let next = at_epoch(me, 1);
     assert_eq!(one.end("tx", 5, me, true).await, Ok(Some(next)));
     assert_eq!((ends(&a), ends(&b)), ((2, 2), (1, 1)));
     assert_eq!(one.produce(IMPLICIT, Some("tx"), "a", (me, 1)).await.0, 47);
-    // T50.
+    // Sequence numbers restart at 0 in the new epoch.
     assert_eq!(
         one.produce(IMPLICIT, Some("tx"), "a", (next, 1)).await.0,
         45
@@ -558,10 +561,10 @@ async fn a_producer_that_waits_for_its_coordinator_holds_no_other_up() {
     one.steps.stalled.send_replace(Some(area));
     let on = context(12);
     let first = one.order(&on, Some("slow"), "a", (slow, 0)).await;
-    // Others pass, on the same connection.
+    // Other producers on the same connection are not blocked.
     let passes = one.order(&on, Some("other"), "a", (other, 0)).await;
     assert_eq!(produced(passes).await, (0, 0));
-    // Its own producer does not, nor does what has no place beside transactions.
+    // The same producer's next batch waits, and so does a non-transactional batch.
     let mut second = Box::pin(one.order(&on, Some("slow"), "a", (slow, 1)));
     assert!((&mut second).now_or_never().is_none());
     let mut plain = Box::pin(one.order(&on, None, "a", (session(-1, -1), -1)));
@@ -592,7 +595,8 @@ async fn a_producer_that_waits_for_its_coordinator_holds_no_other_up() {
     assert_eq!(produced(plain.await).await, (0, 4));
 }
 
-/// A Produce of one record of a transaction to `a`, and one of the idempotent producer 77 to `b`.
+/// A Produce request with a transactional record for `a`, and a record of the idempotent producer
+/// 77 for `b`.
 fn mixed(id: &'static str, session: Session, sequence: i32) -> ApiRequest {
     let of = |topic, producer: (i64, i16, i32), attributes| {
         let spec = BatchSpec {
@@ -628,7 +632,7 @@ async fn what_concerns_the_same_keeps_its_order_on_a_connection() {
         one.steps.stalled.send_replace(Some(area));
     };
     let on = context(12);
-    // Batches of no transaction wait with those that they came with.
+    // Non-transactional batches wait with the other batches of their request.
     stalled();
     let broker = &one.running.broker;
     let first = broker.call(&on, mixed("slow", slow, 0)).await;
@@ -650,7 +654,7 @@ async fn what_concerns_the_same_keeps_its_order_on_a_connection() {
     };
     assert_eq!(codes(first).await, [(0, 0), (0, 0)]);
     assert_eq!(codes(second.await).await, [(0, 1), (0, 1)]);
-    // A batch waits for what its transactional id was sent before.
+    // A batch waits for earlier requests of its transactional ID.
     stalled();
     let ends = EndTxnRequest::default()
         .with_transactional_id(TransactionalId(StrBytes::from_static_str("slow")))
@@ -675,7 +679,7 @@ async fn what_concerns_the_same_keeps_its_order_on_a_connection() {
         panic!("another answer");
     };
     assert_eq!((ended.error_code, ended.producer_epoch), (0, next.epoch.0));
-    // Behind the marker.
+    // The batch is appended after the marker.
     assert_eq!(produced(begins.await).await, (0, 4));
 }
 
@@ -697,7 +701,7 @@ async fn t37_a_transaction_that_is_not_finished_holds_the_next_one() {
     assert_eq!(late, (19, -1));
     let late = one.produce_once(IMPLICIT, Some("tx"), "c", (me, 0)).await;
     assert_eq!(late, (51, -1));
-    // What comes again comes first.
+    // The last stable offset cannot advance until the marker write is retried.
     assert_eq!(ends(&a).1, 0);
     one.steps.no_journal.store(false, Ordering::SeqCst);
     one.until(|one| one.running.broker.condition().offline == 0)
@@ -731,7 +735,7 @@ async fn after_kill_9_everything_is_as_it_was() {
         let a = two.partition("a");
         assert_eq!(a.snapshot().image, before);
         assert_eq!(ends(&a), (4, 1));
-        // What was open goes on without asking; what is repeated is answered as before.
+        // The open transaction continues without verification, and a duplicate gets its old offset.
         assert_eq!(two.produce(IMPLICIT, Some("y"), "a", (y, 1)).await, (0, 4));
         assert_eq!(two.produce(IMPLICIT, Some("y"), "a", (y, 0)).await, (0, 1));
         assert_eq!(
@@ -767,8 +771,8 @@ async fn t47_a_crash_between_decision_and_markers_is_finished_once() {
         .await;
     let a = two.partition("a");
     assert_eq!(ends(&a), (2, 2));
-    // Its retry is told the same; nothing is written a second time, also after the next crash,
-    // which finds it decided again.
+    // A retry gets the same response. No second marker is written, even after another crash that
+    // recovers the prepared state again.
     let next = Ok(Some(at_epoch(me, 1)));
     assert_eq!(two.end("tx", 5, me, true).await, next);
     two.kill();
@@ -781,14 +785,14 @@ async fn t47_a_crash_between_decision_and_markers_is_finished_once() {
     three.kill();
 }
 
-/// A broker that dies at a step of the end of a transaction on two partitions and a group; the step
-/// that it had, and what the client heard, if it lived on.
+/// Kills a broker at `step` of an EndTxn for two partitions and a group. Returns the producer's
+/// session, and the response if the broker survived.
 async fn dies_at(site: &Site, step: i64) -> (Session, Option<Result<Option<Session>, TxnError>>) {
     let one = site.start().await;
     for name in ["a", "b"] {
         one.create(name).await;
     }
-    // A timeout that is over when somebody looks.
+    // The transaction will have timed out whenever the reaper runs.
     let request = InitProducerId {
         version: 5,
         id_is_empty: false,
@@ -825,7 +829,7 @@ async fn t46_t47_a_crash_at_any_step_of_an_end_decides_all_or_nothing() {
         site.volume.power_cut(u64::try_from(step).unwrap());
         let two = site.start().await;
         if two.state("tx") == TxnState::Ongoing {
-            // T46: nothing was decided, and nothing is until it is reaped.
+            // No decision was stored, so the transaction stays open until the reaper aborts it.
             assert_eq!(ended, None, "step {step}");
             open += 1;
             for topic in ["a", "b"] {
@@ -847,7 +851,7 @@ async fn t46_t47_a_crash_at_any_step_of_an_end_decides_all_or_nothing() {
             three.kill();
         } else {
             decided += 1;
-            // T47: what has its marker gets no second one.
+            // A partition that already has its marker gets no second one.
             two.until(|two| two.state("tx") == TxnState::CompleteCommit)
                 .await;
             for topic in ["a", "b"] {
@@ -882,7 +886,7 @@ async fn what_was_decided_is_finished_as_soon_as_its_groups_are_read() {
         ..Steps::default()
     };
     let two = site.start_on(steps, |_| {}).await;
-    // The marker is there: it has been looked at, and the group can't be decided.
+    // The marker shows that a pass has run, but the group's slot cannot be loaded yet.
     let partition = two.partition("a");
     two.until(|_| ends(&partition).0 == 2).await;
     assert_eq!(two.state("tx"), TxnState::PrepareCommit);
@@ -906,7 +910,7 @@ async fn a_fence_is_in_force_on_every_partition_and_outlives_the_process() {
     assert_eq!(new, at_epoch(old, 2));
     assert_eq!(markers(&one.partition("a")).await, [(1, false, Some(1))]);
     assert!(one.steps.fences.load(Ordering::SeqCst) > 0);
-    // Also on one that no session ever touched, and by whoever has the number.
+    // The fence applies to untouched partitions too, and to non-transactional batches.
     for (version, id) in [(IMPLICIT, Some("tx")), (9, Some("tx")), (9, None)] {
         for topic in ["a", "b"] {
             let zombie = one.produce(version, id, topic, (old, 0)).await;
@@ -981,7 +985,7 @@ async fn an_id_whose_slot_hangs_does_not_keep_the_reaper_from_others() {
     clock.by_ms.fetch_add(3_600_000, Ordering::SeqCst);
     one.until(|one| one.steps.held.load(Ordering::SeqCst) > 0)
         .await;
-    // The reaper is at it. What is overdue later has its turn all the same.
+    // The reaper is blocked on `slow`, but must still abort transactions that time out later.
     let other = one.init("other").await.unwrap();
     one.add("other", other, &["a"]).await.unwrap();
     clock.by_ms.fetch_add(3_600_000, Ordering::SeqCst);
@@ -1011,7 +1015,7 @@ async fn the_tombstone_of_a_topic_voids_its_markers() {
     let gone = one.partition("a").id().topic;
     let node = &one.running.node;
     node.delete_topic(gone).await.unwrap();
-    // One of the same name is another topic, and owes nothing.
+    // The recreated topic has a new ID, so it gets no marker.
     one.create("a").await;
     assert_eq!(one.end("tx", 3, me, true).await, Ok(None));
     assert_eq!(markers(&one.partition("a")).await, []);
@@ -1028,7 +1032,7 @@ async fn put(volume: &MemoryVolume, path: &VolumePath, bytes: Bytes) {
     volume.rename(&beside, path).await.unwrap();
 }
 
-/// What another broker queues of a transaction of producer 7000000 on a partition and a group.
+/// An entry from another broker that aborts producer 7000000 on a partition and a group.
 fn queued(on: &Partition) -> MarkerQueueFile {
     let topic = on.topic().to_string();
     MarkerQueueFile {
@@ -1057,7 +1061,7 @@ async fn a_marker_that_hangs_holds_up_neither_fences_nor_other_producers() {
     let a = one.create("a").await;
     one.steps.stalled.send_replace(Some("/journal/".to_owned()));
     let hangs = queued(&a);
-    // Behind it in the order of producers, and without a partition.
+    // This entry sorts after the stalled one, and has no partitions.
     let mut goes_on = queued(&a);
     goes_on.producer_id += 1;
     goes_on.partitions.clear();
@@ -1079,7 +1083,7 @@ async fn a_marker_that_hangs_holds_up_neither_fences_nor_other_producers() {
     one.until(|_| table.is_stale(ProducerId(9), ProducerEpoch(2)))
         .await;
     assert!(site.volume.open(&place(&hangs).1).await.is_err());
-    // Let go, it is carried out once, however often it was looked at.
+    // Once released, the entry is applied once, however often it was polled.
     one.steps.stalled.send_replace(None);
     while site.volume.open(&place(&hangs).1).await.is_err() {
         pace.tick().await;
@@ -1097,7 +1101,7 @@ async fn what_another_broker_queued_is_carried_out_and_confirmed() {
     };
     let one = site.start_with(polls).await;
     let a = one.create("a").await;
-    // Of a transaction that another broker coordinates.
+    // A batch of a transaction that another broker coordinates.
     let other = session(7_000_000, 3);
     assert_eq!(
         one.produce(9, Some("theirs"), "a", (other, 0)).await,
@@ -1107,7 +1111,7 @@ async fn what_another_broker_queued_is_carried_out_and_confirmed() {
     let (own, pid, epoch) = (BrokerId(0), ProducerId(7_000_000), ProducerEpoch(3));
     let place = Place::MarkerQueue(own, pid, epoch).path();
     let done = Place::MarkerDone(own, pid, epoch, 5).path();
-    // The second time nothing is left to do but to say so.
+    // The second time, the entry is only confirmed.
     for _ in 0..2 {
         put(&site.volume, &place, encode(&entry).unwrap()).await;
         let mut pace = tokio::time::interval(Duration::from_millis(5));
@@ -1119,7 +1123,7 @@ async fn what_another_broker_queued_is_carried_out_and_confirmed() {
         assert_eq!(markers(&a).await, [(1, false, Some(5))]);
     }
     assert_eq!(ends(&a), (2, 2));
-    // What this broker does not lead is left, and so is what can't be understood.
+    // An entry stays in the queue if it is corrupt or names a partition that is not led here.
     entry.partitions[0].partitions.push(1);
     entry.txn_seq = Some(6);
     put(&site.volume, &place, encode(&entry).unwrap()).await;

@@ -1,4 +1,4 @@
-//! What is done over HTTP, and what the others say of it.
+//! Admin actions over HTTP, and their effects on the other endpoints and the Kafka API.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -105,7 +105,7 @@ async fn an_abort_moves_the_last_stable_offset_and_leaves_a_trace() {
             .unwrap()
             .starts_with("127.0.0.1:")
     );
-    // The dead session can't end what is over.
+    // The fenced producer cannot commit the aborted transaction.
     let late = EndTxn {
         version: 4,
         session,
@@ -158,7 +158,7 @@ async fn held_markers_keep_a_commit_prepared_until_they_are_released() {
     assert_eq!(lso["holder"]["standing"], "deciding");
     assert_eq!(lso["lastStableOffset"], 0);
     assert_eq!(lso["remedies"][0]["request"], "DELETE /api/v1/faults/1");
-    // Who reads it finds the fault, and that it has to go.
+    // The explanation names the fault and says that it must be released.
     let why = "Fault 1 is holding the markers until it is released.";
     assert_eq!(one["next"]["text"], why);
     let summary = lso["summary"].as_str().unwrap();
@@ -170,7 +170,7 @@ async fn held_markers_keep_a_commit_prepared_until_they_are_released() {
         (refused.status, &refused.json()["kafkaErrorCode"]),
         (409, &json!(51))
     );
-    // An order waits for a while before it fails.
+    // A marker write waits for some time before it fails.
     let mut left = Value::Null;
     for _ in 0..3000 {
         let pass = site.post("/api/v1/reconcile/run", "{}").await.json();
@@ -193,7 +193,7 @@ async fn held_markers_keep_a_commit_prepared_until_they_are_released() {
     let done = |one: &Value| one["state"] == "CompleteCommit";
     site.until("/api/v1/transactions/held", done).await;
     assert_eq!(site.json(LSO).await["lastStableOffset"], 4);
-    // In time, or told that it is not finished yet: never that it failed.
+    // EndTxn either succeeds or gets a retriable error. It never fails permanently.
     let ended = ending.await.unwrap();
     assert!(
         ended == Ok(None)
@@ -256,7 +256,7 @@ async fn the_wire_and_http_say_the_same() {
     for (described, shown) in wire.transaction_states.iter().zip(http) {
         let topics = described.topics.iter();
         let topics = topics.map(|one| json!({"topic": &**one.topic, "partitions": one.partitions}));
-        // Groups are shown as partitions there; these have none.
+        // DescribeTransactions shows groups as partitions, but these transactions have no groups.
         assert_eq!(
             json!([
                 described.producer_id.0,

@@ -1,4 +1,4 @@
-//! A broker in this process, a client of HTTP, and transactions that nobody ends.
+//! Test helpers: an in-process broker, an HTTP client, and transactions that are left open.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -24,7 +24,7 @@ pub(crate) async fn ask(address: &str, method: &str, path: &str, body: Option<&s
     tokio::task::spawn_blocking(call).await.unwrap().unwrap()
 }
 
-/// A running broker, asked over HTTP.
+/// A running broker, with helpers for its admin API.
 pub(crate) struct Site(pub(crate) Gateway);
 
 impl Site {
@@ -33,7 +33,7 @@ impl Site {
         Self(builder.start().await.unwrap()).loaded().await
     }
 
-    /// Awaits that every slot has been taken over, of transactional ids and of groups.
+    /// Waits until all transaction slots and group slots are loaded.
     pub(crate) async fn loaded(self) -> Self {
         let mut pace = tokio::time::interval(Duration::from_millis(20));
         let broker = self.0.broker();
@@ -57,7 +57,7 @@ impl Site {
         ask(&self.0.addresses().admin, "POST", path, Some(body)).await
     }
 
-    /// Asks until the answer is as `wanted`.
+    /// Polls `path` until the response satisfies `wanted`.
     pub(crate) async fn until(&self, path: &str, wanted: impl Fn(&Value) -> bool) -> Value {
         let mut pace = tokio::time::interval(Duration::from_millis(20));
         let mut last = Value::Null;
@@ -80,7 +80,7 @@ impl Site {
         self.0.broker().create_topic(new, false).await.unwrap();
     }
 
-    /// Begins a session of an id. Its transactions outlive the test.
+    /// Sends InitProducerId with a transaction timeout that outlasts the test.
     pub(crate) async fn init(&self, id: &str) -> Session {
         self.init_for(id, 900_000).await
     }
@@ -105,7 +105,7 @@ impl Site {
         self.open_for(id, topic, 900_000).await
     }
 
-    /// The same, with a timeout.
+    /// Like `open`, with the given transaction timeout.
     pub(crate) async fn open_for(&self, id: &str, topic: &str, timeout_ms: i32) -> Session {
         let session = self.init_for(id, timeout_ms).await;
         let broker = self.0.broker();
@@ -123,8 +123,8 @@ impl Site {
         session
     }
 
-    /// The code of three records, once a coordinator that is slow to be asked about them (19) has
-    /// answered.
+    /// Produces three records and returns the error code. Retries on `NOT_ENOUGH_REPLICAS (19)`,
+    /// which a slow verification causes.
     pub(crate) async fn produce(&self, id: &str, session: Session, topic: &str) -> i16 {
         let mut pace = tokio::time::interval(Duration::from_millis(50));
         for _ in 0..600 {

@@ -1,4 +1,4 @@
-//! The admin surface of a whole broker, through HTTP: what it says of transactions must be so.
+//! Checks that the HTTP admin API of a complete broker reports transactions correctly.
 
 mod actions;
 pub(crate) mod kit;

@@ -1,4 +1,4 @@
-//! What is shown of what is open.
+//! Read-only endpoints of the admin API.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use store_adapter::volume::{MemoryVolume, Volume};
 
 use super::kit::Site;
 
-/// An id that is hostile to paths and pages, and as a segment of a path.
+/// A transactional ID that needs escaping in URLs and HTML, and its percent-encoded form.
 const HOSTILE: (&str, &str) = (
     "../a/b?\"<b>'%2F\u{202e}\n",
     "..%2Fa%2Fb%3F%22%3Cb%3E%27%252F%E2%80%AE%0A",
@@ -109,7 +109,7 @@ async fn a_damaged_slot_is_named_and_the_others_are_shown() {
         (503, &json!(15))
     );
     assert_eq!(answer.headers["retry-after"], "1");
-    // What became of it is kept beside it, over the restart too.
+    // The history is stored separately from the slot, and survives the restart.
     let history = site.json("/api/v1/transactions/tx-commit/history").await;
     assert_eq!(history["transitions"][0]["cause"], "client");
     assert!(site.0.shutdown().await);

@@ -1,6 +1,6 @@
-//! Kafka's `kafka-transactions`, `fencepost txn` and the HTTP API, asked about the same broker:
-//! they say the same of what is open, prepared, hanging, aborted, timed out and forgotten, and each
-//! sees what another one ends.
+//! Queries one broker with Kafka's `kafka-transactions`, `fencepost txn` and the HTTP API. They
+//! must agree on open, prepared, hanging, aborted, timed-out and expired transactions, and each
+//! must see the aborts of the others.
 
 use std::sync::Arc;
 
@@ -52,11 +52,11 @@ const FIND: &str = "find-hanging --broker-id 0 --max-transaction-timeout 0";
 
 type Rows = Vec<Vec<String>>;
 
-/// The named cells of every line, sorted; of partitions, in order. A cell that is not printed is
+/// The named columns of every line, with rows and comma-separated values sorted. A missing cell is
 /// empty.
 fn rows(lines: &[Line], names: &[&str]) -> Rows {
     let cell = |line: &Line, name: &str| {
-        // Headings of ours are Kafka's in camel case.
+        // `fencepost txn` uses Kafka's headings in camel case.
         let (first, rest) = name.split_at(1);
         let camel = format!("{}{rest}", first.to_lowercase());
         let found = line.get(name).or_else(|| line.get(&camel));
@@ -70,7 +70,7 @@ fn rows(lines: &[Line], names: &[&str]) -> Rows {
     rows
 }
 
-/// What the three say; they must agree.
+/// Queries both tools and the HTTP API, and asserts that they agree.
 struct Three {
     site: Site,
 }
@@ -104,7 +104,7 @@ impl Three {
         agreed.into_iter().map(state).collect()
     }
 
-    /// One id: its cells, in the order of `DESCRIBE`.
+    /// Describes one ID. The cells are in the order of `DESCRIBE`.
     async fn describe(&self, id: &str) -> Vec<String> {
         let one = self.site.json(&format!("/api/v1/transactions/{id}")).await;
         let fields = [
@@ -123,7 +123,7 @@ impl Three {
             let numbers = topic["partitions"].as_array().unwrap().iter();
             numbers.map(move |number| format!("{name}-{number}"))
         });
-        // The wire knows groups as the partitions that have their offsets.
+        // The Kafka API reports a group as its `__consumer_offsets` partition.
         let groups = one["groups"].as_array().unwrap().iter();
         let groups = groups.map(|group| {
             let slot = fnv1a32(group.as_str().unwrap().as_bytes()) % 50;
@@ -154,7 +154,7 @@ impl Three {
         self.agree(&args, &PRODUCERS, http).await
     }
 
-    /// What hangs on the first partition of any of these topics.
+    /// The hanging transactions on partition 0 of these topics.
     async fn hanging(&self, topics: &[&str]) -> Rows {
         let mut http = Vec::new();
         for topic in topics {
@@ -217,8 +217,7 @@ fn lines(list: &Value, names: &[&str], fields: &[&str]) -> Vec<Line> {
 
 async fn started() -> Three {
     let builder = Gateway::builder().ephemeral().set("enable.faults", "true");
-    // Nobody asks the coordinator about a first batch: so a transaction can hang. What is late is
-    // reaped when it is asked for.
+    // Without verification a transaction can hang. The reaper runs only on request.
     let builder = builder
         .set("transaction.partition.verification.enable", "false")
         .set(
@@ -278,7 +277,7 @@ async fn the_three_say_the_same() {
         };
         assert_eq!(cells[7], places, "{id}");
     }
-    // Who holds a partition back, and who does not.
+    // The first offset of the open transaction on each partition, if there is one.
     for (topic, start) in [
         ("open", "0"),
         ("held", "0"),
@@ -289,7 +288,7 @@ async fn the_three_say_the_same() {
         assert_eq!(producers.len(), 1, "{topic}");
         assert_eq!(producers[0][5], start, "{topic}");
     }
-    // Only one hangs: the others are ended by somebody.
+    // Only one transaction hangs: the coordinator knows the others.
     let hanging = three.hanging(&topics).await;
     assert_eq!(hanging.len(), 1, "{hanging:?}");
     assert_eq!((&*hanging[0][0], &*hanging[0][4]), ("hang", "0"));
@@ -310,10 +309,10 @@ async fn the_three_say_the_same() {
     assert!(three.site.0.shutdown().await);
 }
 
-/// Each of the three ends something, of which all tell.
+/// Each of the three interfaces aborts a transaction, and all three must report it.
 async fn ends_are_seen(three: &Three, (open, hang): (Session, Session)) {
     let address = three.site.0.addresses().kafka.clone();
-    // Kafka's tool forces one: a session that nobody has begins, two epochs on.
+    // Kafka's tool forces an abort with InitProducerId, which raises the epoch by two.
     let force = "forceTerminateTransaction --transactionalId open";
     let forced = move || run_kafkas(&address, force).unwrap();
     let forced = tokio::task::spawn_blocking(forced).await.unwrap();
@@ -328,7 +327,7 @@ async fn ends_are_seen(three: &Three, (open, hang): (Session, Session)) {
     let causes = history["transitions"].as_array().unwrap().iter();
     assert!(causes.into_iter().any(|one| one["cause"] == "new-session"));
 
-    // Ours ends what hangs, by the command that HTTP names.
+    // `fencepost txn` aborts the hanging transaction with the command that the HTTP API suggests.
     let lso = "/api/v1/topics/hang/partitions/0/lso";
     let told = three.site.json(lso).await;
     let told = told["remedies"][0]["command"].as_str().unwrap();
@@ -344,7 +343,7 @@ async fn ends_are_seen(three: &Three, (open, hang): (Session, Session)) {
     assert_eq!(producers[0][5], "None");
     assert_eq!(three.site.json(lso).await["heldBack"], 0);
 
-    // HTTP ends the next one.
+    // The HTTP API aborts the next one.
     let next = three.site.open("next", "open").await;
     let path = "/api/v1/transactions/next/abort";
     let done = three.post(path, r#"{"reason":"left open"}"#).await;
@@ -386,10 +385,10 @@ async fn the_three_have_forgotten_the_same() {
     assert!(three.site.0.shutdown().await);
 }
 
-/// Key of ListTransactions.
+/// The API key of ListTransactions.
 const LIST_TRANSACTIONS: [u8; 2] = [0, 66];
 
-/// Hands requests on; before the first ListTransactions it lets somebody else do something.
+/// Forwards requests. At a ListTransactions request it notifies `asked` and waits for `go_on`.
 async fn between(listener: TcpListener, broker: String, asked: Arc<Notify>, go_on: Arc<Notify>) {
     loop {
         let (client, _) = listener.accept().await.unwrap();
@@ -437,7 +436,7 @@ async fn the_command_looks_again_before_it_says_that_something_hangs() {
         () = asked.notified() => {}
         found = &mut find => panic!("it did not ask whose it is: {found:?}"),
     }
-    // It has seen the open transaction, and now asks whose it is. That one ends.
+    // The command has seen the open transaction and is looking up its ID. Commit it now.
     let txns = site.0.broker().txns();
     txns.end_txn("tx", &end(session, true)).await.unwrap();
     go_on.notify_one();

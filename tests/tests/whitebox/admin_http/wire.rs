@@ -1,4 +1,4 @@
-//! What HTTP says of partitions, groups, producer ids and fences, beside what the wire says.
+//! Compares the HTTP API with the Kafka API for partitions, groups, producer IDs and fences.
 
 use kafka_protocol::messages::ListOffsetsRequest;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -10,7 +10,7 @@ use super::kit::{Site, ask};
 
 const TOPIC: &str = "orders";
 
-/// The end of the partition for a reader of that isolation.
+/// The partition's end offset at the given isolation level.
 async fn end(client: &mut RawClient, isolation: i8) -> i64 {
     let partition = ListOffsetsPartition::default()
         .with_partition_index(0)
@@ -29,7 +29,8 @@ async fn end(client: &mut RawClient, isolation: i8) -> i64 {
     partition.offset
 }
 
-/// Both ends of the partition, and the lags of the group, are those of the wire; what HTTP says.
+/// Asserts that both APIs agree on the high watermark, last stable offset and group lag. Returns
+/// the response of the `lso` endpoint.
 async fn ends_agree(site: &Site, client: &mut RawClient) -> Value {
     let lso = site.json("/api/v1/topics/orders/partitions/0/lso").await;
     let (high, stable) = (end(client, 0).await, end(client, 1).await);
@@ -78,7 +79,7 @@ async fn ends_lags_ids_and_fences_are_those_of_the_wire() {
         (&lso["heldBack"], &lso["openCount"]),
         (&json!(3), &json!(1))
     );
-    // The next id that is handed out is in what is reserved.
+    // The next producer ID comes from the reserved block.
     let (id, _) = ops::init_producer_id(&mut client).await.unwrap();
     let blocks = site.json("/api/v1/producer-ids").await;
     let block = &blocks["brokers"][0];
@@ -98,7 +99,7 @@ async fn ends_lags_ids_and_fences_are_those_of_the_wire() {
         (&lso["heldBack"], &lso["highWatermark"]),
         (&json!(0), &json!(6))
     );
-    // Who is fenced is told so.
+    // The fenced epoch gets `INVALID_PRODUCER_EPOCH (47)`.
     let path = format!("/api/v1/fences?producer_id={}", session.pid.0);
     let fences = site.json(&path).await;
     let fence = &fences["brokers"][0]["fences"][0];
@@ -113,7 +114,7 @@ async fn ends_lags_ids_and_fences_are_those_of_the_wire() {
         let sent = ops::produce(&mut client, TOPIC, 0, spec.build()).await;
         assert_eq!(sent.unwrap().error_code, code, "epoch {epoch}");
     }
-    // Nothing is queued for others: there are none.
+    // A single broker queues no markers.
     let queue = site.json("/api/v1/marker-queue").await;
     assert_eq!(
         (&queue["entries"], &queue["waiting"]),

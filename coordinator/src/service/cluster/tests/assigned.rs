@@ -1,5 +1,5 @@
-//! A broker that another controller assigns its work: it keeps the assignment, takes what that
-//! gives it, and follows it, never back.
+//! A broker that gets its assignment from another controller. It claims the assigned areas, never
+//! writes the assignment, and never applies an older one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,8 @@ fn write(site: &Site, file: &AssignmentFile) {
     site.put(&Place::Assignment.path(), &encode(file).unwrap());
 }
 
-/// A lone broker has been here; then all went to broker 1 but one slot.
+/// A volume created by a standalone broker. The shard, the partition and one transaction slot were
+/// then reassigned to broker 1.
 fn site() -> Site {
     let world = World::new(3);
     let mut site = Site::new(&world);
@@ -96,7 +97,7 @@ fn it_follows_what_is_newer() {
     after_a_heartbeat(&site);
     assert_eq!(node.shards(), []);
     assert_eq!(node.group_slots(), [(4, owner(&node, 2))]);
-    // One that is older, or can't be understood, is not.
+    // An older or unparsable assignment is ignored.
     write(&site, &first);
     after_a_heartbeat(&site);
     assert_eq!(node.shards(), []);

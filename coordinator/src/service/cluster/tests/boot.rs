@@ -98,7 +98,7 @@ fn a_double_start_on_the_same_host_is_refused() {
     assert_eq!(site.refused(1), refusal);
     assert_eq!(site.files(), before);
     assert_eq!(*node.status().borrow(), NodeStatus::Running);
-    // The process id alone is not enough: it may be another process by now.
+    // A matching PID is not enough: another process may have reused it.
     site.host.running = vec![(1, 101)];
     site.start(2);
 }
@@ -109,7 +109,7 @@ fn a_double_start_on_another_host_is_seen_by_its_heartbeat() {
     let mut site = Site::new(&world);
     site.start(0);
     site.host = host("b", 1);
-    // The handle was dropped, so that process has ended: its heartbeat stands still.
+    // The handle was dropped, so that process has ended and its heartbeat has stopped.
     let before = world.now();
     let node = site.start(1);
     assert_eq!(world.now(), before + Duration::from_secs(2));
@@ -224,7 +224,7 @@ fn a_later_layout_is_refused() {
 fn a_volume_that_renames_nothing_is_refused() {
     use store_adapter::volume::memory::{StepFault, StepOutcome};
     let site = Site::new(&World::new(12));
-    // Directories first, then the trial's create and rename.
+    // Startup creates directories first, then creates and renames a probe file.
     let hook = Interrupt::new(6, How::Once(StepOutcome::Fail(StepFault::Io)));
     let outcome = site.try_start(0, hook).unwrap();
     assert!(
@@ -298,7 +298,7 @@ fn a_damaged_registration_does_not_stop_a_start() {
     assert_eq!(registration(&site).instance, 2);
 }
 
-/// A host that keeps believing old listings and failed look-ups for a minute, as NFS clients may.
+/// The host caches listings and failed lookups for a minute, as NFS clients may.
 #[test]
 fn a_host_with_stale_listings_sees_what_others_did() {
     use store_adapter::volume::memory::Staleness;

@@ -1,4 +1,4 @@
-//! Changes of topics that are there: their configs and the number of their partitions.
+//! Changes to existing topics: configs and partition count.
 
 use std::collections::BTreeMap;
 

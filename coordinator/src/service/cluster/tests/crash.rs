@@ -1,4 +1,4 @@
-//! A crash at every step of a life on the volume, with and without a power cut.
+//! Crashes a broker at every volume step of a workload, with and without a power cut.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,22 +10,22 @@ use super::new_topic;
 use super::world::{Group, How, Interrupt, Site, World};
 use crate::volume::format::{Extra, Manifest};
 
-/// What a life was told before its crash.
+/// The results that the broker acknowledged before the crash.
 #[derive(Debug, Clone, Default)]
 struct Told {
     cluster_id: Option<String>,
     instance: u64,
     controller_epoch: u64,
     version: u64,
-    /// Topics that exist for sure.
+    /// Topics that must exist.
     created: BTreeMap<String, Uuid>,
-    /// Ids that are gone for sure.
+    /// Topic IDs that must be deleted.
     deleted: BTreeSet<Uuid>,
-    /// Names with a change whose outcome was not told.
+    /// Topics with a change whose outcome is unknown.
     open: BTreeSet<String>,
     ids: BTreeSet<Uuid>,
     manifest: Option<(LogId, i64)>,
-    /// The last epoch of features that holds for sure, which is also the level.
+    /// The last acknowledged feature epoch, which equals the feature level.
     features: i64,
 }
 
@@ -39,8 +39,8 @@ impl Told {
     }
 }
 
-/// Creates, deletes, creates again, finalizes features, writes a manifest and stops. `None` where
-/// it hangs.
+/// Creates, deletes and recreates topics, finalizes features, writes a manifest and stops. Returns
+/// `None` if the broker hangs.
 fn live(world: &World, node: &ClusterNode, told: &mut Told) -> Option<()> {
     for name in ["a", "b", "a"] {
         if let Some(id) = told.created.remove(name) {
@@ -88,7 +88,7 @@ fn live(world: &World, node: &ClusterNode, told: &mut Told) -> Option<()> {
     Some(())
 }
 
-/// What must hold after a restart, whatever happened before.
+/// Restarts the broker and checks that nothing acknowledged was lost.
 fn check(site: &Site, told: &Told, group: Group, context: &str) -> ClusterNode {
     let node = site.start(group);
     let view = node.view();
@@ -135,7 +135,7 @@ fn check(site: &Site, told: &Told, group: Group, context: &str) -> ClusterNode {
     node
 }
 
-/// Goes on after the restart: every name can be created, and ids are new.
+/// After the restart, every topic exists or can be created, and no topic ID is reused.
 fn go_on(world: &World, node: &ClusterNode, told: &Told, context: &str) {
     for name in ["a", "b", "c"] {
         let (asker, new) = (node.clone(), new_topic(name, 2));
@@ -150,7 +150,7 @@ fn go_on(world: &World, node: &ClusterNode, told: &Told, context: &str) {
     }
 }
 
-/// One life with a crash at step `at`; whether it came that far.
+/// Runs the workload with a crash at step `at`. Returns whether that step was reached.
 fn crash_at(at: u64, cut: Option<u64>) -> bool {
     let context = format!("step {at}, power cut {cut:?}");
     let world = World::new(at);
@@ -172,7 +172,7 @@ fn crash_at(at: u64, cut: Option<u64>) -> bool {
     site.host.pid = 2;
     let node = check(&site, &told, 1, &context);
     told.view(&node);
-    // A second crash straight behind the start loses nothing either.
+    // A second crash right after startup must lose nothing either.
     world.kill(1);
     if let Some(seed) = cut {
         site.volume.power_cut(seed ^ 0xff);

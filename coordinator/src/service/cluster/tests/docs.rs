@@ -1,4 +1,4 @@
-//! `docs/on-volume-format.md` says what the code writes.
+//! Checks that `docs/on-volume-format.md` matches the files that the code writes.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -16,7 +16,7 @@ use crate::volume::format::{
 
 const DOC: &str = include_str!("../../../../../docs/on-volume-format.md");
 
-/// The samples of the document by the word behind `json`, each with its section's text.
+/// The document's samples, keyed by the word after `json`, each with its section's text.
 fn samples() -> BTreeMap<&'static str, (&'static str, &'static str)> {
     let mut samples = BTreeMap::new();
     for section in DOC.split("\n## ").skip(1) {
@@ -48,8 +48,8 @@ fn check<T: Format + Debug>(name: &str, sample: &str) {
     assert_eq!(encode(&read).unwrap(), sample.as_bytes(), "{name}");
 }
 
-/// Every flipped bit of the file as it lies on the volume, and every cut, is refused or changes
-/// nothing; how many there were.
+/// Checks that every bit flip and truncation of the stored file is rejected or decodes to the same
+/// value. Returns the number of cases.
 fn harm<T: Format + Debug + PartialEq>(sample: &str) -> usize {
     let value: T = decode(sample.as_bytes()).unwrap();
     let written = with_sum(sample.as_bytes());
@@ -72,7 +72,7 @@ fn harm<T: Format + Debug + PartialEq>(sample: &str) -> usize {
     written.len() * 9
 }
 
-/// How many changes of a sample were tried.
+/// Corrupts a sample and returns the number of cases.
 type Harm = fn(&str) -> usize;
 
 #[test]

@@ -1,4 +1,4 @@
-//! Finalized features: where a cluster begins, and that a change survives.
+//! Finalized features: their initial levels, and the durability of changes.
 
 use super::super::{FinalizedFeatures, Levels, NodeError};
 use super::world::{Site, World};

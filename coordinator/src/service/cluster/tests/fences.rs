@@ -1,4 +1,4 @@
-//! Fences of brokers on a volume in memory.
+//! Producer fence files on an in-memory volume.
 
 use std::sync::Arc;
 
@@ -62,7 +62,7 @@ fn a_broker_knows_the_fences_of_every_other() {
     assert_eq!(zero.table().list(), [fence(7, 3)]);
     poll(&site, &zero).unwrap();
     assert_eq!(zero.table().list(), [fence(7, 5), fence(9, 1)]);
-    // Each in a file of its own.
+    // Each broker writes only its own file.
     let own = Place::ProducerFences(BrokerId(0)).path().to_string();
     let own = String::from_utf8(site.files()[&own].clone()).unwrap();
     assert!(own.contains(r#""7":3"#) && !own.contains(r#""9""#), "{own}");
@@ -108,7 +108,7 @@ fn a_damaged_own_file_publishes_nothing_and_is_not_overwritten() {
     assert!(poll(&site, &second).is_err());
     assert_eq!(site.files()[&path.to_string()], b"{");
     assert_eq!(second.table().list(), []);
-    // Repaired, it serves again by itself.
+    // Once the file is repaired, the broker recovers without a restart.
     site.put(&path, br#"{"7":3}"#);
     publish(&site, &second, fence(8, 1)).unwrap().unwrap();
     poll(&site, &second).unwrap();

@@ -149,14 +149,14 @@ fn a_damaged_snapshot_counts_as_none_and_is_copied() {
     .unwrap();
     write(&world, &node, log, PartitionFile::TxnIndex(index(10))).unwrap();
     site.put(&Place::ProducerState("t".into(), 0).path(), b"not json");
-    // Left by others for "no snapshot", and no damage.
+    // Other writers use an empty file for "no snapshot", so it is not corrupt.
     site.put(&Place::TxnIndex("t".into(), 0).path(), b"");
     assert_eq!(read(&world, &node, log), PartitionContent::default());
     let damage = node.damage();
     assert_eq!(damage.len(), 1, "{damage:?}");
     let copy = damage[0].copy.as_deref().unwrap();
     assert_eq!(site.files()[copy], b"not json");
-    // The log holds what was in it: a new one is no guess.
+    // The snapshot can be rebuilt from the log, so it is safe to overwrite.
     write(
         &world,
         &node,
@@ -168,7 +168,8 @@ fn a_damaged_snapshot_counts_as_none_and_is_copied() {
     assert_eq!(content.producer_state.unwrap().log_end_offset, Some(11));
 }
 
-/// Writes a snapshot twice, the second time over a step that fails. Whether it came so far.
+/// Writes a snapshot twice and fails step `at` of the second write. Returns whether that step was
+/// reached.
 fn fail_at(at: u64, outcome: StepOutcome) -> bool {
     let steps = Interrupt::none();
     let begun = |hook| {
@@ -189,7 +190,7 @@ fn fail_at(at: u64, outcome: StepOutcome) -> bool {
     let second = PartitionFile::ProducerState(snapshot(11));
     let wrote = write(&site.world, &node, log, second);
     let came = hook.steps() > steps.steps() + at;
-    // A failure that passes is over with the next try.
+    // A transient failure must not affect the next write.
     let third = PartitionFile::TxnIndex(index(12));
     let again = write(&site.world, &node, log, third);
     assert!(
@@ -292,7 +293,7 @@ fn producer_id_blocks_are_durable_and_only_grow() {
     site.volume.power_cut(7);
     let node = site.start(1);
     assert_eq!(read(&node.block_file()), Ok(2000));
-    // The process before is fenced.
+    // The previous process is fenced.
     assert!(reserve(&file, 3000).is_err());
     site.put(&Place::ProducerIds(BrokerId(0)).path(), b"");
     let file = node.block_file();
@@ -311,7 +312,7 @@ fn fields_of_later_versions_survive() {
         .unwrap();
     let path = Place::Assignment.path();
     let text = String::from_utf8(site.files()[path.as_str()].clone()).unwrap();
-    // The checksum behind it would be of the content before.
+    // Drop the trailing checksum, which covers the old content.
     let text = text.trim_end();
     let text = format!("{},\"later\":[1]}}", text.strip_suffix('}').unwrap());
     site.put(&path, text.into_bytes().leak());

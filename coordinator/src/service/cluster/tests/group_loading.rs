@@ -1,4 +1,4 @@
-//! Groups while their files are found and read: what is answered, and by whom it is not held up.
+//! Responses while group files are loading, and which groups a slow or unreadable file blocks.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,11 +14,11 @@ use super::groups::{Running, path, site};
 use crate::machine::group::GroupError;
 use crate::service::groups::{Reply, TopicPartitions};
 
-/// Files that can't be opened until they are healed.
+/// Makes files impossible to open until `heal` is called.
 #[derive(Debug)]
 struct Unreadable {
     paths: Vec<VolumePath>,
-    /// Whether it is an error to open them; else it takes until they are healed.
+    /// Whether opening fails. Otherwise it blocks until `heal` is called.
     fails: bool,
     healed: watch::Sender<bool>,
     met: AtomicU64,
@@ -83,7 +83,7 @@ fn a_file_that_does_not_tell_its_group_holds_up_no_other() {
     assert_eq!(second.commit(&bad, 0, 1), loading);
     assert!(second.listed().unwrap().contains(&"good".to_owned()));
     hook.heal();
-    // The one that somebody named, and the one that nobody did.
+    // Both groups load, although no request has named `lost`.
     site.world.pass(Duration::from_mins(1));
     let mut all = vec![bad.clone(), "good".to_owned(), lost.clone()];
     all.sort();
@@ -102,7 +102,7 @@ fn a_group_that_is_not_read_yet_is_not_shown_as_an_empty_one() {
     }
     site.world.kill(1);
     let loading = Err(GroupError::CoordinatorLoading);
-    // It takes long to read it: a list would lack it.
+    // While a read is slow, listing fails, because the list would omit the group.
     let hook = Unreadable::new(&["slow"], false);
     let second = Running::try_start(&site, 2, hook.clone()).unwrap();
     site.world.pass(Duration::from_secs(2));
@@ -123,7 +123,7 @@ fn a_group_that_is_not_read_yet_is_not_shown_as_an_empty_one() {
         second.listed(),
         Ok(vec!["good".to_owned(), "slow".to_owned()])
     );
-    // It can't be read: others are listed without it.
+    // When the read fails, the other groups are listed without it.
     site.world.kill(2);
     let hook = Unreadable::new(&["slow"], true);
     let third = Running::try_start(&site, 3, hook.clone()).unwrap();
@@ -140,7 +140,7 @@ fn a_group_that_is_not_read_yet_is_not_shown_as_an_empty_one() {
 fn a_group_whose_members_a_restart_forgot_is_not_taken_for_an_empty_one() {
     let site = site(42);
     let first = Running::start(&site, 1);
-    // Whose only member is never heard of again.
+    // The only member of this group never sends a heartbeat.
     let died = first.join_alone("died");
     assert_eq!(first.commit_as("died", &died, 5), Ok(()));
     site.world.pass(Duration::from_secs(61));
@@ -154,7 +154,7 @@ fn a_group_whose_members_a_restart_forgot_is_not_taken_for_an_empty_one() {
     site.world.pass(Duration::from_secs(1));
     site.world.kill(1);
     site.volume.power_cut(42);
-    // As release 5ce46b4 wrote them.
+    // Older versions did not store the generation and its members.
     for group in ["g", "back"] {
         let bytes = &site.files()[&path(group).to_string()];
         let mut file: serde_json::Value = serde_json::from_slice(bytes).unwrap();
@@ -169,7 +169,7 @@ fn a_group_whose_members_a_restart_forgot_is_not_taken_for_an_empty_one() {
     for group in ["g", "back"] {
         assert_eq!(second.fetch(group), [(0, 5)].into());
         assert_eq!(second.state(group), Some("PreparingRebalance"));
-        // As to a group that has members.
+        // The errors are those of a group that has members.
         let unknown = Some(Err(GroupError::UnknownMemberId));
         assert_eq!(second.commit(group, 0, 1), unknown);
         let (outcomes, _) = second.offsets.delete(group, &topics).unwrap();
@@ -177,12 +177,12 @@ fn a_group_whose_members_a_restart_forgot_is_not_taken_for_an_empty_one() {
     }
     assert_eq!(second.delete_group("g"), Err(GroupError::NonEmptyGroup));
     assert_eq!(second.fetch("g"), [(0, 5)].into());
-    // Whose members had left, or were given up, is as empty as before.
+    // Groups whose members had left or expired are still empty.
     for group in ["left", "died"] {
         assert_eq!(second.state(group), Some("Empty"));
         assert_eq!(second.delete_group(group), Ok(()));
     }
-    // With the first that comes back it is as ever.
+    // Once a member rejoins, the group behaves normally.
     let joined = second.join_alone("back");
     let beat = second.groups.heartbeat("back", caller(&joined), 1);
     assert_eq!(beat, Ok(()));
@@ -190,7 +190,7 @@ fn a_group_whose_members_a_restart_forgot_is_not_taken_for_an_empty_one() {
     assert_eq!(second.state("back"), Some("Empty"));
     assert_eq!(second.commit("back", 0, 1), Some(Ok(())));
     assert_eq!(second.delete_group("back"), Ok(()));
-    // Where nobody comes back, its members are gone.
+    // If no member rejoins, the group becomes empty.
     site.world.pass(Duration::from_mins(1));
     assert_eq!(second.state("g"), Some("Empty"));
     assert_eq!(second.commit("g", 0, 1), Some(Ok(())));

@@ -1,4 +1,4 @@
-//! Members of groups on a memory volume: what of them outlives a crash.
+//! Which parts of a group's membership survive a crash, on an in-memory volume.
 
 use std::collections::BTreeMap;
 use std::future::Future as _;
@@ -45,7 +45,7 @@ pub(super) fn new_member() -> Join {
 }
 
 impl Running {
-    /// Joins as the only member of a group, which is stable then.
+    /// Joins and syncs as the only member, which makes the group stable.
     pub(super) fn join_alone(&self, group: &str) -> Joined {
         self.join_as(group, new_member())
     }
@@ -67,7 +67,7 @@ impl Running {
         }
     }
 
-    /// Asks for the assignment; a leader assigns to itself.
+    /// Sends SyncGroup. A leader assigns only to itself.
     fn sync(&self, group: &str, joined: &Joined) -> Answer {
         let leads = joined.leader == joined.member_id;
         let own = (joined.member_id.0.clone(), Bytes::from_static(b"a"));
@@ -138,7 +138,7 @@ fn a_member_continues_after_a_crash_until_its_session_ends() {
     let second = Running::start(&site, 3);
     assert_eq!(second.fetch("g"), [(0, 5)].into());
     assert_eq!(second.join_alone("g").generation, 3);
-    // A group that never was there is told apart.
+    // A group that never existed gets a different error.
     let missing = second.commit_as("h", &joined, 5);
     assert_eq!(missing, Err(GroupError::IllegalGeneration));
 }
@@ -207,7 +207,7 @@ fn a_group_that_lost_its_members_and_has_no_offsets_is_gone() {
     site.world.pass(Duration::from_secs(11));
     assert_eq!(running.state("g"), None);
     assert!(file(&site, "g").is_none());
-    // One whose members a crash took, too; and it begins anew.
+    // The same holds for a recreated group whose members expire after a crash.
     running.join_alone("g");
     site.world.pass(Duration::from_secs(1));
     assert!(!file(&site, "g").unwrap().deleted);
@@ -230,7 +230,7 @@ fn when_a_group_became_empty_outlives_a_restart() {
     let joined = running.join_alone("g");
     assert_eq!(running.commit_as("g", &joined, 5), Ok(()));
     running.leave("g", &joined);
-    // Not from the commit, and not from the restart.
+    // Retention counts from when the group became empty, not from the commit or the restart.
     site.world.pass(Duration::from_secs(20));
     site.world.kill(1);
     let running = start(2);
@@ -289,7 +289,7 @@ fn a_group_is_gone_also_when_nobody_waits_for_its_deletion() {
     let mut deletion = Box::pin(async move { offsets.delete_group("g").await });
     let polled = running.world.run(async move {
         let polled = std::future::poll_fn(|cx| Poll::Ready(deletion.as_mut().poll(cx))).await;
-        // The client is gone.
+        // The client disconnects.
         drop(deletion);
         polled
     });
@@ -300,7 +300,7 @@ fn a_group_is_gone_also_when_nobody_waits_for_its_deletion() {
     assert!(running.groups.cell("g").is_none());
 }
 
-/// A stable group `g`, and its owner, which is held at step `at`.
+/// Starts a broker with a stable group `g`. The broker pauses at step `at`.
 fn held(site: &Site, at: u64) -> (Running, Arc<Interrupt>, Joined) {
     let hook = Interrupt::new(at, How::Hold);
     let old = Running::try_start(site, 1, hook.clone()).unwrap();
@@ -319,7 +319,7 @@ fn who_waits_on_a_group_that_another_process_took_is_sent_away() {
     };
     let who = (caller(&joined), joined.generation);
     let commit = old.prepare_as("g", who, ("a", 0, 6)).unwrap();
-    // It stands still long enough to be taken for dead.
+    // The old broker is paused long enough to be considered dead.
     site.world.pass(Duration::from_secs(5));
     site.host = host("b", 1);
     site.host.boot_id = "another".into();
@@ -352,14 +352,14 @@ fn the_next_generation_reads_what_was_accepted_of_the_last() {
     let (_, counted, _) = held(&site(27), u64::MAX);
     let site = site(27);
     let (running, hook, joined) = held(&site, counted.steps());
-    // Accepted, and still being written when its member leaves.
+    // The commit is accepted, and is still being written when its member leaves.
     let who = (caller(&joined), joined.generation);
     let commit = running.prepare_as("g", who, ("a", 0, 6)).unwrap();
     running.leave("g", &joined);
     let [leader, follower] = next_generation(&running);
     let mut parked = running.sync("g", &follower);
     let mut leads = running.sync("g", &leader);
-    // Also who asks again in a stable group.
+    // A retried SyncGroup waits too, although the group is stable.
     let mut again = running.sync("g", &follower);
     assert_eq!(running.state("g"), Some("Stable"));
     site.world.pass(Duration::from_secs(5));
@@ -390,7 +390,7 @@ fn a_new_group_is_known_before_its_members_are_answered() {
     let counted = Interrupt::none();
     drop(start(&counted));
     let at = counted.steps();
-    // Killed while it is written: nobody was told of an assignment.
+    // A crash during the write: no member has received an assignment.
     let (site, running) = start(&Interrupt::new(at, How::Hold));
     let joined = running.join("g", new_member());
     let mut answer = running.sync("g", &joined);
@@ -399,7 +399,7 @@ fn a_new_group_is_known_before_its_members_are_answered() {
     site.world.kill(1);
     site.volume.power_cut(28);
     assert_eq!(Running::start(&site, 2).state("g"), None);
-    // Not written: its member hears that, asks again, and is known.
+    // A failed write: the member gets an error and retries, and the group is then durable.
     let mut refused = 0;
     for step in at..at + 8 {
         let failed = How::Once(StepOutcome::Fail(StepFault::NoSpace));

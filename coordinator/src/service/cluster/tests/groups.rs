@@ -1,4 +1,5 @@
-//! The offsets of groups on a memory volume: crashes at every step, takers, damage, a full disk.
+//! Group offsets on an in-memory volume: crashes at every step, takeovers, corruption and a full
+//! disk.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use crate::service::txns::GroupDecisions;
 use crate::volume::format::{GroupOffsetsFile, decode};
 use crate::volume::layout::Place;
 
-/// A broker with its groups.
+/// A broker with its group coordinator.
 #[derive(Debug, Clone)]
 pub(super) struct Running {
     pub(super) world: World,
@@ -57,7 +58,7 @@ pub(super) fn serve_with(
 }
 
 impl Running {
-    /// `None` where it hangs.
+    /// Returns `None` if startup fails or hangs.
     pub(super) fn try_start(site: &Site, process: Group, hook: Arc<dyn StepHook>) -> Option<Self> {
         let node = site.try_start(process, hook)?.ok()?;
         let running = serve_with(&site.world, node, process, GroupConfig::default());
@@ -75,7 +76,7 @@ impl Running {
         running
     }
 
-    /// Waits until every slot is taken over; `false` if that never comes.
+    /// Waits until every slot is loaded. Returns `false` on timeout.
     pub(super) fn ready(&self) -> bool {
         for _ in 0..100 {
             if self.offsets.slots_loading() == 0 {
@@ -128,7 +129,7 @@ impl Running {
         self.offsets.commit(group, commit)
     }
 
-    /// Commits, as a client that waits; `None` where it hangs.
+    /// Commits and waits for the result. Returns `None` if the broker hangs.
     pub(super) fn commit(
         &self,
         group: &str,
@@ -141,7 +142,7 @@ impl Running {
         }
     }
 
-    /// Commits, as a client that tries again; `None` where it hangs.
+    /// Commits, and retries on errors. Returns `None` if the broker hangs.
     fn commit_until_done(&self, group: &str, partition: i32, offset: i64) -> Option<()> {
         for _ in 0..20 {
             if self.commit(group, partition, offset)? == Ok(()) {
@@ -168,7 +169,7 @@ impl Running {
         Ok(found)
     }
 
-    /// What the group has, as a client that tries again while it is loaded.
+    /// Fetches the group's offsets, and retries while the group is loading.
     pub(super) fn fetch(&self, group: &str) -> BTreeMap<i32, i64> {
         for _ in 0..50 {
             match self.try_fetch(group) {
@@ -185,7 +186,7 @@ pub(super) fn path(group: &str) -> VolumePath {
     Place::GroupOffsets(group.to_owned()).path()
 }
 
-/// The file of a group on the volume, or nothing.
+/// Reads the group's file, if it exists.
 pub(super) fn file(site: &Site, group: &str) -> Option<GroupOffsetsFile> {
     let (volume, path) = (site.volume.clone(), path(group));
     let bytes = site
@@ -225,11 +226,11 @@ fn offsets_outlive_a_restart() {
     assert_eq!(second.fetch("other"), BTreeMap::new());
 }
 
-/// What a life was told before its crash: by group, the last acknowledged offset and the next one,
-/// which may be there.
+/// By group: the last offset acknowledged before the crash, and the offset in flight, which may
+/// have been stored.
 type Told = BTreeMap<&'static str, (i64, i64)>;
 
-/// Commits in turn, four at a time. `None` where it hangs.
+/// Sends commits, four at a time. Returns `None` if the broker hangs.
 fn live(running: &Running, told: &mut Told) -> Option<()> {
     for round in 1..4_i64 {
         let mut waiting = Vec::new();
@@ -257,7 +258,7 @@ fn a_crash_at_any_step_loses_no_acknowledged_commit() {
     let counted = Interrupt::none();
     Running::try_start(&site(0), 1, counted.clone()).unwrap();
     let mut crashes = 0;
-    // The start itself makes equal steps for each slot: some are looked at.
+    // Startup repeats the same steps for each slot, so a sample is enough.
     let starting = (0..counted.steps()).step_by(29);
     for at in starting.chain(counted.steps()..) {
         for cut in [None, Some(at)] {
@@ -310,7 +311,7 @@ fn a_failure_at_any_step_is_told_and_passes() {
             let site = site(at);
             let hook = Interrupt::new(at, How::Once(fault));
             let Some(running) = Running::try_start(&site, 2, hook.clone()) else {
-                // The start itself was told.
+                // The fault hit startup, which reported it.
                 continue;
             };
             let mut acknowledged = 0;
@@ -337,7 +338,8 @@ fn a_failure_at_any_step_is_told_and_passes() {
     }
 }
 
-/// An owner that is held at step `at` of a commit while another takes over; whether there was one.
+/// Pauses the owner at step `at` of a commit while another broker takes over. Returns whether that
+/// step was reached.
 fn taken_over_at(at: u64, steps_before: u64) -> bool {
     let mut site = site(7);
     let hook = Interrupt::new(steps_before + at, How::Hold);
@@ -413,7 +415,7 @@ fn a_damaged_file_stops_its_group_alone() {
     let damaged: Vec<String> = second.node.damage().into_iter().map(|d| d.path).collect();
     assert_eq!(damaged, [path("bad").to_string(), path("gone").to_string()]);
     assert!(second.node.damage()[0].copy.is_some());
-    // Repaired, it serves again by itself.
+    // Once the file is repaired, the group recovers without a restart.
     site.put(
         &path("bad"),
         br#"{"offsets":{"a/0":4},"group":"bad","seq":3}"#,
@@ -464,7 +466,7 @@ fn a_group_that_can_not_be_decided_holds_no_other_up() {
     assert_ne!(stable(&second), [FetchedOffset::Unstable]);
 }
 
-/// A name is not an identity: what was sent for the topic that had it before comes too late.
+/// Topics are identified by ID: an offset for a deleted topic of the same name is rejected.
 #[test]
 fn an_offset_that_waited_for_its_transaction_does_not_drop_those_of_a_new_topic() {
     let site = site(15);
@@ -574,7 +576,7 @@ impl Running {
     }
 }
 
-/// Everything that the volume has of group `g`, in its area too.
+/// The paths of all group files, including those in the slots' areas.
 fn left_of_g(site: &Site) -> Vec<String> {
     let names = site.files().into_keys();
     names
@@ -635,8 +637,8 @@ fn what_older_brokers_left_of_deleted_groups_goes_at_the_start() {
     assert_eq!(Running::start(&site, 2).fetch("g"), [(0, 5)].into());
 }
 
-/// Commits for a group, deletes it, and begins anew; `may` has what may be committed, 0 for none.
-/// `None` where it hangs.
+/// Commits to a group, deletes it and recreates it. `may` tracks the offsets that may be stored,
+/// with 0 for none. Returns `None` if the broker hangs.
 fn come_and_go(running: &Running, may: &mut Vec<i64>) -> Option<()> {
     for offset in 1..4 {
         may.push(offset);
@@ -651,7 +653,7 @@ fn come_and_go(running: &Running, may: &mut Vec<i64>) -> Option<()> {
         if running.world.run(deleting)? == Ok(()) {
             *may = vec![0];
         }
-        // Its file goes.
+        // Wait for the file to be removed.
         running.world.pass(Duration::from_secs(1));
     }
     Some(())
@@ -692,7 +694,7 @@ fn a_group_that_comes_back_is_kept_whatever_its_removal_met() {
             again.commit_until_done("g", 0, 100).unwrap();
             may = vec![100];
             while !site.volume.late().is_empty() {
-                // What it was for is gone, or condemned.
+                // The target of the delayed operation is already removed or marked for removal.
                 drop(site.volume.run_late(0));
             }
         }
@@ -744,7 +746,7 @@ fn staged(running: &Running, txn_seq: u64) -> (NewTxn, NewOffset) {
     (txn, new)
 }
 
-/// What becomes of an offset that is staged for a transaction of producer 7, once it is durable.
+/// Stages an offset for a transaction of producer 7, and waits until it is durable.
 fn stage(running: &Running, group: &str, txn_seq: u64) -> Result<(), StageError> {
     let (txn, new) = staged(running, txn_seq);
     let staged = running.offsets.stage(group, SIMPLE, -1, &txn, vec![new]);
@@ -753,7 +755,7 @@ fn stage(running: &Running, group: &str, txn_seq: u64) -> Result<(), StageError>
     Ok(())
 }
 
-/// An offset of a transaction that has ended would be staged for ever.
+/// If it were accepted, the offset would stay staged forever.
 #[test]
 fn an_offset_that_comes_behind_the_end_of_its_transaction_is_refused() {
     let site = site(13);
@@ -769,7 +771,7 @@ fn an_offset_that_comes_behind_the_end_of_its_transaction_is_refused() {
             .run(async move { offsets.delete_group(group).await });
         deleted.unwrap()
     };
-    // One that never was, one that was deleted, one that is deleted behind the decision.
+    // One group never existed, one is deleted before the decision, and one after it.
     first.commit("deleted", 0, 1).unwrap().unwrap();
     assert_eq!(remove(&first, "deleted"), Ok(()));
     first.commit("late", 0, 1).unwrap().unwrap();
@@ -782,7 +784,7 @@ fn an_offset_that_comes_behind_the_end_of_its_transaction_is_refused() {
         for group in groups {
             let late = stage(running, group, 1);
             assert_eq!(late, Err(StageError::Decided), "{group}");
-            // It is no group that clients see.
+            // The group is invisible to clients.
             assert_eq!(running.fetch(group), BTreeMap::new());
             assert_eq!(remove(running, group), Err(GroupError::GroupIdNotFound));
         }
@@ -794,11 +796,11 @@ fn an_offset_that_comes_behind_the_end_of_its_transaction_is_refused() {
     site.volume.power_cut(3);
     let second = start(2);
     refused(&second);
-    // The next transaction of the producer is none of that.
+    // The producer's next transaction is unaffected.
     assert_eq!(stage(&second, "never", 2), Ok(()));
     decide(&second, "never", 2, true);
     assert_eq!(second.fetch("never"), [(0, 5)].into());
-    // Producer ids live so long.
+    // The decisions are kept until the producer ID expires.
     site.world.pass(Duration::from_secs(90));
     for group in ["deleted", "late"] {
         assert!(file(&site, group).is_none(), "{group}");
@@ -815,7 +817,7 @@ fn deletions_of_many_groups_are_written_side_by_side() {
     }
     let first = running.offsets.delete_group("g");
     let second = running.offsets.delete_group("h");
-    // Ordered: nobody waits for the first one.
+    // The first deletion proceeds although its future is not polled.
     assert_eq!(site.world.run(second), Some(Ok(())));
     assert_eq!(running.fetch("g"), BTreeMap::new());
     assert_eq!(site.world.run(first), Some(Ok(())));
@@ -839,7 +841,7 @@ fn offsets_of_all_groups_share_their_memory() {
         assert_eq!(running.commit("i", 0, 5), refused);
         assert!(running.groups.cell("i").is_none(), "nothing is kept of it");
         assert_eq!(running.commit("g", 1, 5), refused);
-        // What is there goes on.
+        // Existing offsets can still be updated.
         assert_eq!(running.commit("g", 0, 6), Some(Ok(())));
     };
     full(&first);
@@ -854,7 +856,7 @@ fn offsets_of_all_groups_share_their_memory() {
     assert_eq!(second.commit("i", 0, 5), Some(Ok(())));
 }
 
-/// They are kept beside what is committed, and a repeat takes no more.
+/// Staged offsets count in addition to committed ones, and a retry uses no more memory.
 #[test]
 fn staged_offsets_take_their_room() {
     let site = site(47);

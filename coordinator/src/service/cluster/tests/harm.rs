@@ -1,5 +1,5 @@
-//! Files of every kind damaged at seeded places under a broker that starts: it serves what was
-//! written, or says which file is damaged, and takes no other for it.
+//! Corrupts every kind of file at seeded positions, then starts a broker. The broker must serve the
+//! original content or report the corrupt file, and must not blame another file.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ use crate::volume::format::{
 const GROUP: &str = "harmed-group";
 const ID: &str = "tx-commit";
 
-/// Everything that the files say, by a name for people.
+/// The decoded content of each kind of file.
 type Said = BTreeMap<&'static str, String>;
 
 fn group_slot() -> u32 {
@@ -62,7 +62,7 @@ async fn claim(node: &ClusterNode) -> (Result<String, String>, Result<(), String
     )
 }
 
-/// Writes a file of every kind, and says what they say.
+/// Writes a file of every kind. Returns their contents and the topic ID.
 fn written(site: &Site) -> (Said, Uuid) {
     let world = &site.world;
     let node = site.start(0);
@@ -75,7 +75,7 @@ fn written(site: &Site) -> (Said, Uuid) {
         groups.unwrap();
         node.block_file().reserve(3000).await.unwrap();
         let fences = decode(br#"{"+seenMs":{"7":1790000000000},"7":5}"#).unwrap();
-        // Reading makes the directory.
+        // Reading creates the directory.
         node.fence_files().own().await.unwrap();
         node.fence_files().replace(&fences).await.unwrap();
         let none = SlotText::default();
@@ -99,7 +99,7 @@ fn written(site: &Site) -> (Said, Uuid) {
     };
     world.run(work).unwrap();
     world.kill(0);
-    // Taking over leaves a generation before; what it says is said again from here on.
+    // A takeover leaves a previous generation on the volume, so read the contents after one.
     let node = site.start(1);
     let said = look(site, node, topic);
     world.kill(1);
@@ -148,7 +148,7 @@ fn partition_files() -> [PartitionFile; 3] {
     ]
 }
 
-/// What each kind of file says, or why it says nothing.
+/// Reads each kind of file, and returns its content or the error.
 fn look(
     site: &Site,
     node: ClusterNode,
@@ -204,7 +204,7 @@ fn look(
     site.world.run(work).unwrap()
 }
 
-/// Every file of a volume, claims and marks too.
+/// Every file on the volume, including those of claims.
 fn all_files(site: &Site) -> Vec<(VolumePath, Bytes)> {
     let volume = site.volume.clone();
     let work = async move {
@@ -227,8 +227,8 @@ fn all_files(site: &Site) -> Vec<(VolumePath, Bytes)> {
     site.world.run(work).unwrap()
 }
 
-/// The same broker on a volume in which `bytes` are those of the file at `at`; without it, if there
-/// are none.
+/// Copies the volume, with `bytes` as the content of file number `at`. With `None`, the copy omits
+/// that file.
 fn harmed(site: &Site, files: &[(VolumePath, Bytes)], at: usize, bytes: Option<&[u8]>) -> Site {
     let world = World::new(7);
     let mut site = Site {
@@ -247,7 +247,7 @@ fn harmed(site: &Site, files: &[(VolumePath, Bytes)], at: usize, bytes: Option<&
     site
 }
 
-/// What an audit finds, which changes nothing.
+/// Runs an audit, and checks that it modifies no file.
 fn audited(site: &Site) -> Audit {
     let before = all_files(site);
     let (env, host) = (site.world.env(4), Arc::new(site.host.clone()));
@@ -262,14 +262,15 @@ fn paths(damage: &[Damage]) -> Vec<String> {
     damage.iter().map(|one| one.path.clone()).collect()
 }
 
-/// What is found of a file with other bytes: whether it was noticed.
+/// Checks that the audit and the broker agree about the modified file. Returns whether they
+/// detected the corruption.
 fn judge(site: &Site, said: &Said, topic: Uuid, path: &VolumePath, what: &str) -> bool {
     let audit = audited(site);
     let node = match site.try_start(2, Interrupt::none()).unwrap() {
         Ok(node) => node,
         Err(refusal) => {
             let refused = match &refusal {
-                // An audit remembers no cluster.
+                // An audit has no stored cluster ID to compare with.
                 StartError::VolumeMissing { .. } => StartError::NotEmpty {
                     name: "gone".to_owned(),
                 },
@@ -291,8 +292,8 @@ fn judge(site: &Site, said: &Said, topic: Uuid, path: &VolumePath, what: &str) -
     for (name, said) in said {
         let found = &found[name];
         if found.as_ref() != Ok(said) {
-            // The log has all that is in the files of a partition: an empty one is none.
-            // Who receives markers unlinks them, so nothing says that there were any.
+            // Partition files can be rebuilt from the log, so an empty one counts as absent. The
+            // receiver removes marker queue entries, so a missing entry cannot be detected.
             let none = match what {
                 "empty" => path.as_str().starts_with("kept/1/"),
                 "missing" => path.as_str().starts_with("__cluster/marker_queue/"),
@@ -307,7 +308,7 @@ fn judge(site: &Site, said: &Said, topic: Uuid, path: &VolumePath, what: &str) -
     named
 }
 
-/// Seeded numbers (SplitMix64).
+/// A seeded random number generator.
 struct Numbers(u64);
 
 impl Numbers {
@@ -329,7 +330,7 @@ fn damage_at_any_place_is_named_or_changes_nothing() {
     let mut random = Numbers(11);
     let (mut harms, mut noticed) = (0, 0);
     for (at, (path, content)) in files.iter().enumerate() {
-        // Names without content, and what is made anew whatever it says.
+        // Skip empty files, and registrations, which startup rewrites whatever they contain.
         if content.is_empty() || path.as_str().starts_with("__cluster/brokers/") {
             continue;
         }

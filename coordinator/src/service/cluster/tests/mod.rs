@@ -1,4 +1,4 @@
-//! Brokers on a memory volume: starts, topics, crashes at every step, twins.
+//! Brokers on an in-memory volume: startup, topics, crashes at every step and takeovers.
 
 mod assigned;
 mod boot;

@@ -1,4 +1,5 @@
-//! Marker queues between two brokers on one volume in memory: broker 0 coordinates, broker 1 leads.
+//! Marker queues between two brokers on an in-memory volume. Broker 0 is the transaction
+//! coordinator, and broker 1 is the partition leader.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,13 +22,13 @@ use crate::volume::layout::Place;
 
 const GATED: Result<Added, TxnError> = Err(TxnError::ConcurrentTransactions);
 
-/// Broker 0 as the process 1, whose transactions are queued for broker 1.
+/// Broker 0, running as process 1, queues its markers for broker 1.
 struct Pair {
     site: Site,
     outside: Arc<Outside>,
     running: Running,
     queues: MarkerQueues,
-    /// Broker 1, as the process 2.
+    /// Broker 1, running as process 2.
     receiver: MarkerQueues,
     id: String,
 }
@@ -37,7 +38,7 @@ pub(super) fn queues(site: &Site, process: Group, running: &Running) -> MarkerQu
 }
 
 impl Pair {
-    /// One transaction of `id` is committed; its next session.
+    /// Starts both brokers and commits one transaction. Also returns the producer's next session.
     fn start(seed: u64) -> (Self, Session) {
         let site = site(seed);
         let outside = Arc::new(Outside::default());
@@ -92,7 +93,7 @@ impl Pair {
         swept.unwrap().unwrap();
     }
 
-    /// Names in all queues.
+    /// The file names in all queues.
     fn names(&self) -> Vec<String> {
         let files = self.site.files();
         let queued = files.keys().filter_map(|path| {
@@ -125,7 +126,7 @@ fn settle(site: &Site, queues: &MarkerQueues, txns: &Txns) {
 /// Another broker on the same volume.
 pub(super) fn receiver(site: &Site, broker: i32, process: Group) -> MarkerQueues {
     let mut other = site.clone();
-    // Of this host nobody sees broker 0 run: two brokers that know of each other come later.
+    // Broker 0 does not appear to be running on this host, so a second standalone broker can start.
     other.host = host("a", process);
     other.identity = Arc::<MemoryIdentity>::default();
     other.config = config(broker);
@@ -172,7 +173,7 @@ fn an_entry_is_confirmed_by_its_done_file() {
         (&*pair.id, 1)
     );
     assert_eq!(file.partitions[0].topic, "a");
-    // Nobody has said that it is done.
+    // The entry is not confirmed yet.
     pair.settle();
     assert_eq!(pair.running.add(&pair.id, next).unwrap(), GATED);
     pair.done(one);
@@ -185,7 +186,7 @@ fn an_entry_is_confirmed_by_its_done_file() {
         pair.running.add(&pair.id, next).unwrap(),
         Ok(Added::InTxn(2))
     );
-    // What others rename is not missed by anybody.
+    // Another broker renames queue entries, so they have no `w-` file to report them missing.
     let files = pair.site.files();
     assert!(
         !files
@@ -200,7 +201,7 @@ fn an_entry_that_is_put_again_is_written_and_carried_out_once() {
     let [one] = &pair.received()[..] else {
         panic!("not one");
     };
-    // The same decision is carried out anew as long as something of it failed.
+    // The coordinator repeats a decision's effects until all of them succeed.
     let again = |queues: &MarkerQueues, asked_ms: i64| {
         let name = QueueName {
             to: BrokerId(1),
@@ -222,7 +223,7 @@ fn an_entry_that_is_put_again_is_written_and_carried_out_once() {
     assert_eq!(pair.names(), ["to-kaas-1/1000-0.1.done"]);
     pair.settle();
     assert_eq!(pair.names(), [""; 0]);
-    // A process that has not put it can't know that it is durable.
+    // A new process cannot know that the entry is durable, so it rewrites it.
     assert_eq!(again(&pair.queues, 3), Ok(()));
     pair.site.world.kill(1);
     let next = Running::start(&pair.site, &pair.outside, 3);
@@ -282,14 +283,14 @@ fn an_entry_that_is_missing_or_damaged_is_put_again() {
     let damage = pair.running.node.damage();
     assert_eq!(damage[0].path, entry(1, 0).path().to_string());
     assert!(damage[0].copy.is_some());
-    // A done file must say so inside and out.
+    // A done file counts only if both its name and its content match.
     let wrong = Place::MarkerDone(BrokerId(1), ProducerId(1_000), ProducerEpoch(0), 1);
     let other = entry_bytes("tx-commit", (1000, 1), true, Some(2));
     pair.site.put(&wrong.path(), &other);
     pair.settle();
     assert_eq!(pair.names(), ["to-kaas-1/1000-0.json"]);
     assert_eq!(pair.running.add(&pair.id, next).unwrap(), GATED);
-    // Nor is one of this transaction that went the other way, of another epoch, or of another id.
+    // It does not count with another outcome, epoch or transactional ID.
     for (id, epoch, commit) in [
         ("tx-commit", 1, false),
         ("tx-commit", 2, true),
@@ -315,7 +316,7 @@ fn what_moved_goes_to_its_new_leader_before_the_old_entry_goes() {
     pair.sweep();
     assert_eq!(pair.names(), ["to-kaas-2/1000-0.json"]);
     pair.sweep();
-    // The old leader's word counts no more.
+    // The old leader has nothing left to confirm.
     assert_eq!(pair.received(), []);
     let receiver = receiver(&pair.site, 2, 3);
     let done = pair.site.world.run(async move {
@@ -355,7 +356,7 @@ fn an_entry_of_another_transaction_is_in_the_way_and_is_not_replaced() {
     let late = pair.running.end(&pair.id, next, true).unwrap();
     assert_eq!(late, Err(TxnError::CoordinatorNotAvailable));
     assert_eq!(pair.site.files()[&entry(1, 1).path().to_string()], stray);
-    // Nobody is owed it: the sweep makes way, and the decision is finished.
+    // No transaction waits for the stray entry, so the sweep removes it and the commit completes.
     pair.sweep();
     let (txns, id) = (pair.running.txns.clone(), pair.id.clone());
     let finished = pair
@@ -366,7 +367,7 @@ fn an_entry_of_another_transaction_is_in_the_way_and_is_not_replaced() {
     let bytes = pair.site.files()[&entry(1, 1).path().to_string()].clone();
     let file: MarkerQueueFile = decode(&bytes).unwrap();
     assert_eq!((file.txn_seq, file.commit), (Some(2), true));
-    // What is owed is not swept, and neither is what another broker coordinates.
+    // The sweep keeps pending entries and those of other coordinators.
     let foreign = entry_bytes("tx-bare", (1000, 9), false, Some(1));
     pair.site.put(&entry(1, 8).path(), &foreign);
     pair.sweep();
@@ -374,7 +375,7 @@ fn an_entry_of_another_transaction_is_in_the_way_and_is_not_replaced() {
         pair.names(),
         ["to-kaas-1/1000-1.json", "to-kaas-1/1000-8.json"]
     );
-    // In the order of producer, epoch and number.
+    // Entries are ordered by producer ID, epoch and transaction number.
     let order: Vec<i16> = pair
         .received()
         .iter()

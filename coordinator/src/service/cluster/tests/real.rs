@@ -1,4 +1,4 @@
-//! The same on a real file system, with real threads, time and process.
+//! A broker on a real file system, with real threads, time and process ID.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ async fn a_broker_lives_and_comes_back_on_a_real_volume() {
     assert_eq!(view.topics.get("kept"), Some(&kept));
     assert!(view.topics.get("gone").is_none() && view.topics.is_deleted(gone.id));
     assert!(node.damage().is_empty());
-    // While it runs, nobody else starts.
+    // A second broker cannot start while this one runs.
     let refused = start(dir.path()).await;
     assert!(matches!(refused, Err(StartError::RunsAlready { .. })));
     node.stop().await.unwrap();

@@ -1,4 +1,4 @@
-//! A volume that takes nothing for a while.
+//! A volume that temporarily rejects writes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,7 +15,7 @@ use crate::service::producer_ids::BlockFile;
 use crate::slot_hash::fnv1a32;
 use crate::volume::format::{FencesFile, GroupOffsetsFile};
 
-/// Refuses every change while it is told to.
+/// Fails every write while the flag is set.
 #[derive(Debug)]
 struct Refusing(AtomicBool, StepFault);
 
@@ -52,11 +52,11 @@ fn what_a_volume_refuses_is_shown_until_it_takes_it_again() {
     let named = refused.contains("__cluster/brokers/kaas-0.json: not writable");
     assert!(named, "{refused}");
     assert!(said(StepFault::Io).is_some());
-    // Said by those who watch the space.
+    // A full disk is reported by the free space monitor instead.
     assert_eq!(said(StepFault::NoSpace), None);
 }
 
-/// Rejects every change in one directory while it is told to.
+/// Fails every write in one directory while the flag is set.
 #[derive(Debug)]
 struct ReadOnlyDirectory(AtomicBool, &'static str);
 

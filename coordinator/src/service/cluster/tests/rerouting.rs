@@ -1,5 +1,5 @@
-//! Markers of partitions that move between two leaders while they are queued, by a coordinator that
-//! another takes over from and that does not know it yet.
+//! Partitions move between two leaders while their markers are queued. Meanwhile the coordinator is
+//! taken over, and the old one keeps running.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::service::marker_queue::{MarkerQueues, Received};
 use crate::volume::format::{MarkerQueueFile, decode};
 use crate::volume::layout::Place;
 
-/// The number that stands for the group.
+/// The partition number that stands for the group.
 const GROUP: i32 = -1;
 
 struct Seeded(u64);
@@ -59,25 +59,25 @@ impl Coordinator {
     }
 }
 
-/// Two leaders, and coordinators one after the other.
+/// Two leaders and a succession of coordinators.
 struct Scene {
     site: Site,
     outside: Arc<Outside>,
     present: Coordinator,
-    /// Another has taken over from it, which it has not noticed.
+    /// The previous coordinator, which has not noticed the takeover.
     past: Option<Coordinator>,
     process: Group,
     receivers: BTreeMap<BrokerId, MarkerQueues>,
-    /// Transactions whose marker a partition has.
+    /// For each partition, the transactions whose marker it has.
     logs: BTreeMap<i32, BTreeSet<u64>>,
-    /// Carried out, and not said yet.
+    /// Entries that were applied but not yet confirmed.
     unsaid: Vec<(BrokerId, Received)>,
     id: String,
     seed: u64,
 }
 
-/// What keeps a coordinator alive besides its transactions is in the process `process`; those are
-/// in the one of this number more.
+/// A coordinator's node runs as process `process`, and its transaction tasks as `process` plus this
+/// offset. The tasks can therefore outlive the node.
 const BESIDE: Group = 1_000;
 
 impl Scene {
@@ -113,7 +113,7 @@ impl Scene {
         Coordinator { running, queues }
     }
 
-    /// Another process takes over; the one before goes on with what it remembers.
+    /// Starts a new coordinator. The previous one continues with its stale state.
     fn take_over(&mut self) {
         if self.past.take().is_some() {
             self.site.world.kill(self.process - 1 + BESIDE);
@@ -141,7 +141,7 @@ impl Scene {
         self.outside.led.lock().insert(number, by);
     }
 
-    /// A leader carries out what it leads of its queue.
+    /// The leader applies its queue entries to the partitions that it leads.
     fn receive(&mut self, leader: BrokerId) {
         let receiver = self.receivers[&leader].clone();
         let received = self
@@ -183,7 +183,7 @@ impl Scene {
         !txns.owed().is_empty() || !txns.unfinished().is_empty()
     }
 
-    /// Commits a transaction on partitions; its number and the next session.
+    /// Commits a transaction on `partitions`. Returns its number and the next session.
     fn commit(&self, session: Session, partitions: &[i32]) -> (u64, Session) {
         let running = &self.present.running;
         let added = running.add_all(&self.id, session, partitions).unwrap();
@@ -194,7 +194,7 @@ impl Scene {
         (txn_seq, ended.unwrap().unwrap())
     }
 
-    /// What is owed no more is in every log.
+    /// Once no marker is pending, every log must have the transaction's marker.
     fn check(&self, txn_seq: u64, partitions: &[i32]) {
         if self.is_owed() {
             return;
@@ -238,7 +238,7 @@ impl Scene {
         }
     }
 
-    /// Nothing moves any more.
+    /// Runs without further moves until every marker is confirmed.
     fn settle(&mut self) {
         for _ in 0..8 {
             for leader in [BrokerId(1), BrokerId(2)] {
@@ -256,7 +256,7 @@ impl Scene {
         panic!("seed {}: it is never confirmed", self.seed);
     }
 
-    /// What the entry of a leader asks for.
+    /// The partitions in the entry queued for broker `to`.
     fn queued(&self, to: i32) -> Option<Vec<i32>> {
         let place = Place::MarkerQueue(BrokerId(to), ProducerId(1_000), ProducerEpoch(0));
         let (volume, path) = (self.site.volume.clone(), place.path());
@@ -308,7 +308,7 @@ fn an_entry_that_waits_is_never_made_to_ask_for_more() {
     let (txn_seq, next) = scene.commit(session, &[0, 1, 2]);
     assert_eq!(scene.queued(1), Some(vec![0]));
     assert_eq!(scene.queued(2), Some(vec![1, 2]));
-    // The leader has carried out what it read. What moved to it since is not in that.
+    // The leader has applied the entry that it read, which lacks the partition that moves now.
     scene.receive(one);
     scene.lead(1, one);
     scene.present.settle(&scene.site);
@@ -318,7 +318,7 @@ fn an_entry_that_waits_is_never_made_to_ask_for_more() {
     scene.present.settle(&scene.site);
     assert_eq!(scene.queued(1), Some(vec![1]));
     scene.check(txn_seq, &[0, 1, 2]);
-    // What it does not lead any more is taken out, all of it too, so that it can say so.
+    // Partitions that moved away are removed, even all of them, so that the leader can confirm.
     scene.lead(1, two);
     scene.lead(2, one);
     scene.present.settle(&scene.site);
@@ -345,7 +345,7 @@ fn a_queue_that_cannot_be_written_holds_no_other_up() {
     }
     let session = scene.present.running.init(&scene.id).unwrap().unwrap();
     let (_, next) = scene.commit(session, &[0, 1]);
-    // Something else lies in the way of the first.
+    // An unrelated entry blocks the first leader's queue.
     let place = Place::MarkerQueue(one, ProducerId(1_000), ProducerEpoch(0));
     let other = concat!(
         r#"{"transactionalId":"tx-bare","producerId":1000,"producerEpoch":1,"#,

@@ -50,7 +50,7 @@ fn topics_come_and_go() {
     delete(&world, &node, topic.id).unwrap();
     assert!(node.view().topics.is_empty() && node.view().topics.is_deleted(topic.id));
     assert_eq!(node.leads(log), None);
-    // A snapshot that someone holds does not change.
+    // An earlier view does not change.
     assert_eq!(names(&old.topics), ["orders"]);
     let id = topic.id;
     assert_eq!(delete(&world, &node, id), Err(TopicError::UnknownId { id }));
@@ -194,7 +194,7 @@ fn tombstones_are_kept_for_seven_days() {
     assert!(site.start(3).damage().is_empty());
 }
 
-/// What is decided of its transactions is carried out behind the start that removes the proof.
+/// Transactions on the deleted topic complete only after the startup that removes the tombstone.
 #[test]
 fn a_tombstone_whose_time_is_over_is_a_proof_to_the_process_that_removes_it() {
     let world = World::new(6);
@@ -202,7 +202,7 @@ fn a_tombstone_whose_time_is_over_is_a_proof_to_the_process_that_removes_it() {
     let node = site.start(0);
     let topic = create(&world, &node, "orders").unwrap();
     delete(&world, &node, topic.id).unwrap();
-    // Nothing else has the old id.
+    // Recreating the topic leaves the tombstone as the only record of the old ID.
     let again = create(&world, &node, "orders").unwrap();
     world
         .run(async move { node.stop().await })
@@ -246,7 +246,7 @@ fn a_damaged_topic_is_answered_and_the_others_go_on() {
         let view = node.view();
         assert_eq!(names(&view.topics), ["good"]);
         assert!(view.topics.is_damaged("bad") && !view.topics.is_damaged("good"));
-        // What was assigned stays on record, so that no epoch is lowered after a repair.
+        // The assignment is kept, so that no leader epoch decreases after a repair.
         assert!(view.assignment.leader("bad", 1).is_some());
         let damage = node.damage();
         assert_eq!(damage.len(), 1, "{damage:?}");
@@ -324,8 +324,8 @@ fn a_topic_of_an_older_volume_opens() {
     assert_eq!(view.assignment.leader("old", 2).unwrap().epoch, 0);
 }
 
-/// Every step of a creation and a deletion fails once, in every way: the outcome is whole or
-/// nothing, and the node goes on by itself.
+/// Fails every step of a creation and a deletion once, in every way. Each change must be atomic,
+/// and the node must recover without a restart.
 #[test]
 fn a_failed_step_leaves_all_or_nothing_and_is_recovered_from() {
     let outcomes = [
@@ -361,7 +361,7 @@ fn a_failed_step_leaves_all_or_nothing_and_is_recovered_from() {
             }
             let next = insist(&world, &node, "t");
             assert_ne!(next.id, id);
-            // What the file server held back comes too late.
+            // Operations that the file server delayed must have no effect now.
             while !site.volume.late().is_empty() {
                 drop(site.volume.run_late(0));
             }
@@ -380,7 +380,7 @@ fn a_failed_step_leaves_all_or_nothing_and_is_recovered_from() {
     assert!(!failures.is_empty());
 }
 
-/// Creates a topic, a second time if the first one failed and left nothing.
+/// Creates a topic, and retries once if the first attempt failed without creating it.
 fn insist(world: &World, node: &ClusterNode, name: &str) -> Arc<Topic> {
     if let Ok(topic) = create(world, node, name) {
         return topic;

@@ -1,4 +1,4 @@
-//! A process that is stopped between any two steps, taken over by another one, and wakes up.
+//! A process is paused between any two steps, is taken over by another, and then resumes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ fn log_of(topic: &Topic) -> LogId {
     }
 }
 
-/// What the first process tries while it is stopped and after.
+/// The workload during which the first process is paused.
 async fn work(node: ClusterNode, kept: Arc<Topic>) -> Result<(), TopicError> {
     let log = log_of(&kept);
     let manifest = PartitionFile::Manifest(Manifest {
@@ -41,7 +41,7 @@ async fn work(node: ClusterNode, kept: Arc<Topic>) -> Result<(), TopicError> {
     node.delete_topic(new.id).await
 }
 
-/// One run with the first process held at step `at` of its work; whether it came that far.
+/// Pauses the first process at step `at` of its workload. Returns whether that step was reached.
 fn held_at(at: u64, steps_before: u64) -> bool {
     let world = World::new(at);
     let mut site = Site::new(&world);
@@ -59,7 +59,7 @@ fn held_at(at: u64, steps_before: u64) -> bool {
             .runtime
             .spawn("work", Box::pin(async move { drop(done.send(work.await)) })),
     );
-    // Everything comes to rest: at the held step, or done.
+    // Let the workload reach the paused step or finish.
     world.pass(Duration::from_millis(500));
     let came_that_far = hook.steps() > steps_before + at;
 
@@ -75,7 +75,7 @@ fn held_at(at: u64, steps_before: u64) -> bool {
         .run(async move { asker.create_topic(new).await })
         .unwrap()
         .unwrap();
-    // As its store does when it opens the shard.
+    // Claim the shard, as the store does when it opens it.
     let (asker, log) = (second.clone(), log_of(&kept));
     let read = world.run(async move { asker.read_partition(log).await });
     if !view.topics.is_deleted(kept.id) {
@@ -85,8 +85,8 @@ fn held_at(at: u64, steps_before: u64) -> bool {
     hook.release();
     world.pass(Duration::from_secs(3));
     let mut after = site.files();
-    // The heartbeat of the second process moves. The first one may still mark what it had
-    // written before it was taken over.
+    // Ignore the second process's heartbeat, and the `w-` files that the first process may still
+    // create for writes that preceded the takeover.
     for files in [&mut before, &mut after] {
         files.remove("__cluster/brokers/kaas-0.json").unwrap();
         files.retain(|path, _| !path.contains("/w-"));
@@ -102,7 +102,7 @@ fn held_at(at: u64, steps_before: u64) -> bool {
     assert!(changed.is_empty(), "step {at}: {changed:?}");
     assert_eq!(*first.status().borrow(), NodeStatus::Fenced, "step {at}");
     assert_eq!(*second.status().borrow(), NodeStatus::Running, "step {at}");
-    // The first one was told of success only where the second one saw it.
+    // The first process may report success only for changes that the second one sees.
     let outcome = outcome.try_recv().unwrap();
     if outcome.is_ok() {
         assert!(view.topics.is_deleted(kept.id), "step {at}");

@@ -1,4 +1,5 @@
-//! Transactional ids while something around them fails: fences, a write of unknown outcome, damage.
+//! The transaction coordinator under failures: fence publication, writes of unknown outcome and
+//! corruption.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -25,7 +26,7 @@ fn a_decision_whose_fence_is_not_published_at_once_is_finished_soon() {
     outside.failing_fences.store(3, Ordering::Relaxed);
     let told = running.init(&id).unwrap();
     assert_eq!(told, Err(TxnError::CoordinatorNotAvailable));
-    // No pass comes by.
+    // No reconcile pass runs.
     site.world.pass(Duration::from_secs(2));
     assert_eq!(running.state(&id).0, TxnState::CompleteAbort);
     assert_eq!(outside.fences.lock()[&1_000], 1);
@@ -44,7 +45,7 @@ fn a_session_costs_no_epoch_while_none_can_be_fenced() {
         assert_eq!(told, Err(TxnError::CoordinatorNotAvailable));
     }
     assert_eq!(running.state(&id).1, session(1_000, 0));
-    // Who is new fences nobody.
+    // A new transactional ID has no producer to fence.
     assert_eq!(running.init(&other).unwrap(), Ok(session(1_001, 0)));
     outside.unready.store(false, Ordering::Relaxed);
     assert_eq!(running.init(&id).unwrap(), Ok(session(1_000, 1)));
@@ -66,7 +67,7 @@ fn nothing_is_aborted_for_a_client_while_none_can_be_fenced() {
     let told = site.world.run(tried).unwrap();
     assert_eq!(told, (Err(refused), Err(refused)));
     assert_eq!(running.state(&id).0, TxnState::Ongoing);
-    // Its client is alive.
+    // The producer can still commit.
     let ended = running.end(&id, begun, true).unwrap();
     assert_eq!(ended, Ok(Some(session(1_000, 1))));
     assert_eq!(running.state(&id).0, TxnState::CompleteCommit);
@@ -85,7 +86,7 @@ fn why_a_decision_is_not_carried_out_is_known_until_it_is() {
     running.end(&id, begun, true).unwrap().unwrap_err();
     let why = || running.txns.why_stuck(&id);
     assert_eq!(why().as_deref(), Some("no marker can be written"));
-    // Another thing by now.
+    // The reason follows the latest failure.
     outside.remote.store(true, Ordering::Relaxed);
     *outside.shut.lock() = Some(BrokerId(1));
     site.world.pass(Duration::from_secs(2));
@@ -96,7 +97,7 @@ fn why_a_decision_is_not_carried_out_is_known_until_it_is() {
     assert_eq!(why(), None);
 }
 
-/// A broker that has committed a transaction, which its slot's file does not say yet.
+/// Starts a broker and commits a transaction. The slot's file does not have `CompleteCommit` yet.
 fn committed(site: &Site, outside: &Arc<Outside>, hook: &Arc<Interrupt>) -> (Running, Session) {
     let [id, ..] = ids();
     let running = Running::try_start(site, outside, 1, hook.clone()).unwrap();
@@ -121,7 +122,7 @@ fn who_finishes_transactions_is_told_of_a_slot_that_was_read_again() {
     assert_eq!(told, Err(TxnError::CoordinatorNotAvailable));
     let txns = running.txns.clone();
     assert_eq!(site.world.run(async move { txns.reread().await }), Some(()));
-    // Whatever the file has of the transaction, a pass finishes it.
+    // Whichever state the file has, a reconcile pass completes the transaction.
     let txns = running.txns.clone();
     let passed = async move {
         for id in txns.unfinished() {
@@ -164,7 +165,7 @@ fn what_a_slot_is_repaired_from_is_kept_and_damage_is_looked_at_less_and_less() 
     let gaps = third.txns.visit(&mut |_, _| {});
     let damaged = gaps.iter().find(|gap| gap.state == SlotState::Damaged);
     assert_eq!(damaged.map(|gap| gap.slot), Some(slot_of(&bad)));
-    // A list of everybody is made without it; one from which somebody concludes is not.
+    // A best-effort listing skips the corrupt slot. A listing that must be complete fails.
     let list = |whole: bool| {
         let txns = third.txns.clone();
         let listed = async move { txns.list(whole, |id, _| Some(id.to_string())).await };
@@ -184,20 +185,20 @@ fn what_can_not_be_carried_out_in_one_place_holds_no_other_up() {
     running.add_all(&id, begun, &[0, 1, 2]).unwrap().unwrap();
     let (first, second) = (BrokerId(1), BrokerId(2));
     *outside.led.lock() = [(0, first), (1, second)].into();
-    // Partition 2 is here.
+    // Partition 2 is local.
     outside.no_markers.store(true, Ordering::Relaxed);
     *outside.shut.lock() = Some(first);
     let told = running.end(&id, begun, true).unwrap();
     assert_eq!(told, Err(TxnError::CoordinatorNotAvailable));
     let queued = || -> Vec<BrokerId> {
         let mut to: Vec<_> = outside.queued.lock().iter().map(|(to, _)| *to).collect();
-        // Asked for with every try, and written once: see the tests of queues.
+        // Every retry enqueues the entry again. The real queue writes it only once.
         to.dedup();
         to
     };
     assert_eq!(queued(), [second]);
     assert_eq!(running.state(&id).0, TxnState::PrepareCommit);
-    // Complete only when all of it is done.
+    // The transaction completes only when every destination has succeeded.
     outside.no_markers.store(false, Ordering::Relaxed);
     site.world.pass(Duration::from_secs(2));
     assert_eq!(running.state(&id).0, TxnState::PrepareCommit);
@@ -232,7 +233,7 @@ fn partitions_of_a_topic_that_is_gone_do_not_replace_those_of_the_new_one() {
     assert_eq!(add(named(7, 0)), Ok(Added::InTxn(1)));
     *outside.gone.lock() = Some(Uuid::from_u128(7));
     assert_eq!(add(named(8, 0)), Ok(Added::InTxn(1)));
-    // It was sent before the topic went.
+    // This request was sent before the topic was deleted.
     let missing = [("a".into(), [1].into())].into();
     assert_eq!(add(named(7, 1)), Ok(Added::Missing(missing)));
     let entry = running.txns.describe(&id).unwrap().unwrap();
@@ -240,8 +241,8 @@ fn partitions_of_a_topic_that_is_gone_do_not_replace_those_of_the_new_one() {
     assert_eq!(entry.partitions["a"], [0].into());
 }
 
-/// A transaction with partition 0 and the group `g`. The next write of its slot hangs until the
-/// hook lets it go.
+/// Opens a transaction with partition 0 and group `g`. The next write of its slot blocks until the
+/// hook is released.
 fn open_and_hung(seed: u64) -> (Site, Running, Session, Arc<Interrupt>) {
     let open = |hook: Arc<Interrupt>| {
         let site = site(seed);
@@ -271,21 +272,21 @@ fn verified(site: &Site, txns: &Txns, begun: Session, partition: i32) -> Result<
 fn a_partition_that_is_in_the_transaction_is_verified_beside_a_write() {
     let (site, running, begun, hook) = open_and_hung(26);
     let [id, ..] = ids();
-    // It hangs in the write of the slot.
+    // The request blocks in the slot write.
     assert_eq!(running.add_all(&id, begun, &[1]), None);
     let verify = |partition| verified(&site, &running.txns, begun, partition);
     assert_eq!(verify(0), Ok(true));
     let (txns, of) = (running.txns.clone(), id.clone());
     let group = async move { txns.verify_group(&of, begun, "g").await };
     assert_eq!(site.world.run(group).unwrap(), Ok(Some(1)));
-    // Of what may come in nothing is said before it is known.
+    // A partition that is still being added gets a retriable error.
     assert_eq!(verify(1), Err(TxnError::ConcurrentTransactions));
     hook.release();
     assert_eq!(verify(1), Ok(true));
 }
 
-/// The partition decides: a marker that overtakes the batch voids the guard, and one behind the
-/// batch ends it with the rest.
+/// Verification is safe here because the partition decides: a marker that arrives before the batch
+/// cancels the guard, and a marker after the batch covers it.
 #[test]
 fn beside_the_write_of_its_end_a_transaction_is_verified_and_takes_no_more() {
     let (site, running, begun, hook) = open_and_hung(28);

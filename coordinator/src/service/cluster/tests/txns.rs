@@ -1,4 +1,5 @@
-//! Transactional ids on a memory volume: crashes at every step, takers, damage, shared writes.
+//! The transaction coordinator on an in-memory volume: crashes at every step, takeovers, corruption
+//! and shared writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,10 +31,10 @@ use crate::slot_hash::fnv1a32;
 use crate::volume::format::{MarkerQueueFile, TxnSlotFile, decode};
 use crate::volume::layout::Place;
 
-/// By producer and number of the transaction: direction and epoch of its markers.
+/// The outcome and epoch of each marker, by producer ID and transaction number.
 type Markers = BTreeMap<(i64, u64), BTreeSet<(bool, i16)>>;
 
-/// What happens outside of the coordinator: it outlives brokers.
+/// Fakes of the coordinator's ports. Their state survives broker restarts.
 #[derive(Debug, Default)]
 pub(super) struct Outside {
     next_id: AtomicI64,
@@ -43,24 +44,24 @@ pub(super) struct Outside {
     pub(super) queued: Mutex<Vec<(BrokerId, MarkerQueueFile)>>,
     history: Mutex<Vec<(String, TxnState, TxnState, &'static str)>>,
     pub(super) no_markers: AtomicBool,
-    /// The queue of this broker takes nothing.
+    /// Writes to this broker's queue fail.
     pub(super) shut: Mutex<Option<BrokerId>>,
-    /// The topic of this id is gone.
+    /// The ID of a topic that counts as deleted.
     pub(super) gone: Mutex<Option<Uuid>>,
     pub(super) remote: AtomicBool,
-    /// Partitions that are not here are led by the broker of this number, plus one.
+    /// Remote partitions are led by the broker with this ID plus one.
     pub(super) moved: AtomicI64,
-    /// Where entries go instead.
+    /// If set, entries go to these real queues instead of `queued`.
     pub(super) queue: Mutex<Option<MarkerQueues>>,
-    /// Who leads a partition, or has the group, whose number is -1. Empty: as `remote` says.
+    /// The leader of each partition, with -1 for the group. Without an entry, `remote` decides.
     pub(super) led: Mutex<BTreeMap<i32, BrokerId>>,
-    /// Markers fail as long as it is not 0, and count it down.
+    /// The number of marker writes that will still fail.
     pub(super) failing: AtomicI64,
-    /// Publications fail as long as it is not 0, and count it down.
+    /// The number of fence publications that will still fail.
     pub(super) failing_fences: AtomicI64,
-    /// It is known that none can be published.
+    /// The fence sink reports that it is not ready.
     pub(super) unready: AtomicBool,
-    /// Markers are waited for without end.
+    /// Marker writes never complete.
     pub(super) hangs: AtomicBool,
 }
 
@@ -173,7 +174,7 @@ impl HistorySink for Outside {
     }
 }
 
-/// A broker with its transactional ids.
+/// A broker with its transaction coordinator.
 #[derive(Debug, Clone)]
 pub(super) struct Running {
     world: World,
@@ -205,7 +206,7 @@ impl Running {
         running.ready().then_some(running)
     }
 
-    /// With the tasks of its transactions in the process `process`.
+    /// Starts the transaction coordinator, with its tasks in `process`.
     pub(super) fn serve(
         site: &Site,
         outside: &Arc<Outside>,
@@ -224,7 +225,7 @@ impl Running {
         let used: BTreeSet<u32> = ids().iter().map(|id| slot_of(id)).collect();
         let mut slots = node.txn_slots();
         assert_eq!(slots.len(), 50);
-        // Of the others nothing is asked.
+        // The tests use no other slots.
         slots.retain(|(slot, _)| used.contains(slot));
         let files: Arc<dyn SlotFiles> = node.txn_files();
         let env = site.world.env(process);
@@ -237,7 +238,7 @@ impl Running {
         Self::try_start(site, outside, process, Interrupt::none()).unwrap()
     }
 
-    /// Waits until every slot is taken over; `false` if that never comes.
+    /// Waits until every slot is loaded. Returns `false` on timeout.
     pub(super) fn ready(&self) -> bool {
         for _ in 0..100 {
             if self.txns.slots_loading() == 0 {
@@ -252,7 +253,7 @@ impl Running {
         false
     }
 
-    /// `None` where it hangs.
+    /// Sends InitProducerId. Returns `None` if the broker hangs.
     pub(super) fn init(&self, id: &str) -> Option<Result<Session, TxnError>> {
         let (txns, id) = (self.txns.clone(), id.to_owned());
         self.world.run(async move {
@@ -375,7 +376,7 @@ fn a_transaction_outlives_restarts() {
         second.end(&id, begun, false).unwrap(),
         Err(TxnError::InvalidTxnState)
     );
-    // Complete is written by the next pass, and derived before that.
+    // The complete state is written by the next pass. Until then it is derived.
     site.world.kill(2);
     let third = Running::start(&site, &outside, 3);
     assert_eq!(third.state(&id).0, TxnState::PrepareCommit);
@@ -415,7 +416,7 @@ fn an_abort_never_hits_the_next_transaction_of_a_session() {
         let asked = async move { txns.abort(&id, Some(begun), Some(txn_seq)).await };
         running.world.run(asked).unwrap()
     };
-    // The epoch is the same: only the number tells them apart.
+    // The epoch is the same, so only the transaction number distinguishes the two.
     assert_eq!(abort(1), Err(TxnError::InvalidTxnState));
     assert_eq!(running.state(&id), (TxnState::Ongoing, begun, 2));
     assert_eq!(abort(2), Ok(()));
@@ -458,7 +459,7 @@ fn an_administrator_aborts_what_was_looked_at_and_sees_every_id() {
     });
     let expected = [(other, TxnState::Empty), (id, TxnState::CompleteAbort)];
     assert_eq!(seen, expected.into());
-    // Of the other slots nothing is asked in these tests.
+    // These tests load only two of the 50 slots.
     assert_eq!(gaps.len(), 48);
     assert!(gaps.iter().all(|gap| gap.state == SlotState::Elsewhere));
 }
@@ -487,7 +488,7 @@ fn a_new_session_ends_the_one_before() {
         running.add(&id, old).unwrap(),
         Err(TxnError::ProducerFenced)
     );
-    // Where the markers can be written, the first answer is the new session.
+    // If the markers can be written, the first response already has the new session.
     let new = session(1_000, 2);
     running.add(&id, new).unwrap().unwrap();
     assert_eq!(running.init(&id).unwrap(), Ok(session(1_000, 4)));
@@ -526,7 +527,7 @@ fn what_fails_for_a_moment_is_tried_again_while_the_client_waits() {
     let ended = running.end(&id, begun, true).unwrap();
     assert_eq!(ended, Ok(Some(session(1_000, 1))));
     assert_eq!(outside.markers.lock()[&(1_000, 1)], [(true, 1)].into());
-    // What lasts is left to the pass, for which nobody waits.
+    // A lasting failure is left to the reconcile pass.
     let next = session(1_000, 1);
     running.add(&id, next).unwrap().unwrap();
     outside.no_markers.store(true, Ordering::Relaxed);
@@ -547,7 +548,7 @@ fn a_transaction_ends_however_full_its_slot_is() {
     let [id, _, shares] = ids();
     let running = Running::start(&site, &outside, 1);
     let begun = running.init(&id).unwrap().unwrap();
-    // Six bytes each in the file, and twice.
+    // Each character takes six bytes in the file, and each name is stored twice.
     let named = (0..100).map(|number| Named {
         topic: format!("{number}-{}", "\u{1}".repeat(15 << 10)).into(),
         topic_id: Some(Uuid::from_u128(number)),
@@ -564,7 +565,7 @@ fn a_transaction_ends_however_full_its_slot_is() {
     assert_eq!(running.add(&id, begun), full);
     let ended = running.end(&id, begun, true).unwrap();
     assert_eq!(ended, Ok(Some(session(1_000, 1))));
-    // Behind it there is room again.
+    // Ending the transaction frees space in the slot.
     running.reconcile();
     running.init(&shares).unwrap().unwrap();
     let next = running.init(&id).unwrap().unwrap();
@@ -648,7 +649,7 @@ fn what_is_queued_elsewhere_gates_the_next_transaction() {
     running.reconcile();
     site.world.pass(Duration::from_secs(1));
     site.world.kill(1);
-    // A new coordinator has the gate from the file.
+    // A new coordinator reads the pending entry from the slot's file.
     let again = Running::start(&site, &outside, 2);
     assert_eq!(again.add(&id, next).unwrap(), gated);
     assert_eq!(again.txns.owed().len(), 1);
@@ -667,17 +668,17 @@ fn what_is_queued_elsewhere_gates_the_next_transaction() {
     assert_eq!(again.add(&id, next).unwrap(), Ok(Added::InTxn(2)));
 }
 
-/// What a client was told of its id.
+/// A client's knowledge of its transactional ID.
 #[derive(Debug, Clone, Default)]
 struct Told {
     session: Option<Session>,
-    /// The last transaction's direction, if it was acknowledged.
+    /// The outcome of the last transaction, if it was acknowledged.
     ended: Option<bool>,
-    /// It asked for an end and heard nothing.
+    /// The outcome requested by an EndTxn that got no response.
     asked: Option<bool>,
 }
 
-/// Two transactions of each id. `None` where it hangs.
+/// Runs two transactions for each ID. Returns `None` if the broker hangs.
 fn live(running: &Running, told: &mut BTreeMap<String, Told>) -> Option<()> {
     for commit in [true, false] {
         for id in ids() {
@@ -701,7 +702,7 @@ fn live(running: &Running, told: &mut BTreeMap<String, Told>) -> Option<()> {
     Some(())
 }
 
-/// Checks what a new process finds against what clients were told.
+/// Checks the recovered state against the responses that clients received.
 fn check(running: &Running, outside: &Outside, told: &BTreeMap<String, Told>, step: u64) {
     for (id, told) in told {
         let Some(was) = told.session else { continue };
@@ -734,7 +735,7 @@ fn a_crash_at_any_step_decides_once_and_goes_on() {
     let outside = Arc::new(Outside::default());
     Running::try_start(&site(0), &outside, 1, counted.clone()).unwrap();
     let mut crashes = 0;
-    // The steps of the node's own start are crossed elsewhere.
+    // Other tests cover crashes during the node's own startup.
     for at in counted.steps().saturating_sub(14).. {
         for cut in [None, Some(at)] {
             let site = site(at);
@@ -787,7 +788,7 @@ fn a_failure_at_any_step_is_told_and_passes() {
             let hook = Interrupt::new(at, How::Once(fault));
             let running = Running::try_start(&site, &outside, 2, hook.clone()).unwrap();
             let [id, ..] = ids();
-            // As a client that tries again what may be tried again.
+            // Retry on retriable errors, as a client does.
             let mut told = BTreeMap::new();
             let begun = until(&running, &mut failures, |running| {
                 running.init(&id).unwrap()
@@ -810,7 +811,7 @@ fn a_failure_at_any_step_is_told_and_passes() {
             check(&again, &outside, &told, at);
             if hook.steps() <= at {
                 assert!(failures.len() > 10, "only {failures:?}");
-                // What may have happened is read again before anything is decided.
+                // After a write of unknown outcome, the slot is reloaded before the next decision.
                 assert!(
                     failures.contains(&TxnError::CoordinatorLoading),
                     "{failures:?}"
@@ -842,7 +843,8 @@ fn until<R>(
     panic!("it does not pass");
 }
 
-/// An owner that is held at step `at` of a commit while another takes over; whether there was one.
+/// Pauses the owner at step `at` of a commit while another broker takes over. Returns whether that
+/// step was reached.
 fn taken_over_at(at: u64, steps_before: u64) -> bool {
     let mut site = site(7);
     let outside = Arc::new(Outside::default());
@@ -928,7 +930,7 @@ fn a_damaged_slot_stops_its_ids_alone() {
     assert!(damage[0].copy.is_some());
     let kept = site.files()[&path(&bad).to_string()].clone();
     assert_eq!(kept, b"{\"tx-commit\":{");
-    // Repaired, it serves again by itself; an id of another slot is no repair.
+    // The slot recovers once its file is repaired. A file with another slot's ID is still corrupt.
     site.put(&path(&bad), br#"{"tx-abort":{"pid":7,"epoch":4}}"#);
     site.world.pass(Duration::from_secs(10));
     let refused = second.init(&bad).unwrap();
@@ -996,7 +998,7 @@ fn transitions_of_a_slot_share_a_write() {
     assert_eq!(file.ids.len(), 65);
 }
 
-/// A broker that committed a transaction and is stopped at the first step behind that.
+/// Starts a broker and commits one transaction.
 fn stopped_after(site: &Site, outside: &Arc<Outside>, hook: &Arc<Interrupt>) -> (Running, Session) {
     let [id, ..] = ids();
     let running = Running::try_start(site, outside, 1, hook.clone()).unwrap();
@@ -1006,8 +1008,8 @@ fn stopped_after(site: &Site, outside: &Arc<Outside>, hook: &Arc<Interrupt>) -> 
     (running, begun)
 }
 
-/// What it remembers is of a transaction before: it must not tell a client that the one that is
-/// open elsewhere has ended.
+/// The old owner remembers an earlier transaction. It must not tell a client that the transaction
+/// now open on the new owner has ended.
 #[test]
 fn an_owner_that_was_taken_over_answers_nothing_from_memory() {
     let [id, ..] = ids();
@@ -1027,11 +1029,11 @@ fn an_owner_that_was_taken_over_answers_nothing_from_memory() {
     assert!(old.txns.coordinates(&id));
     hook.release();
     let lost = TxnError::NotCoordinator;
-    // It would be a repetition, and the other way, of the end before.
+    // From memory, these would be a retry of the previous EndTxn and a conflict with it.
     assert_eq!(old.end(&id, begun, true).unwrap(), Err(lost));
     assert_eq!(old.end(&id, begun, false).unwrap(), Err(lost));
     assert_eq!(old.add(&id, next), Some(Err(lost)));
-    // Who knows that sends nobody to itself, and speaks for none of its ids.
+    // Once it notices the takeover, the old owner no longer claims to coordinate the ID.
     assert!(!old.txns.coordinates(&id) && new.txns.coordinates(&id));
     assert_eq!(new.state(&id), (TxnState::Ongoing, next, 2));
 }

@@ -1,4 +1,5 @@
-//! One thread, virtual time, seeded numbers: runs brokers on a memory volume.
+//! A deterministic runtime for brokers on an in-memory volume: one thread, virtual time and seeded
+//! random numbers.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -19,7 +20,7 @@ use tokio::sync::{oneshot, watch};
 use super::super::{ClusterNode, Levels, NodeConfig, StartError};
 use crate::volume::format::Listener;
 
-/// Tasks of one process, ended together.
+/// Identifies a simulated process, whose tasks are killed together.
 pub(super) type Group = u32;
 
 #[derive(Default)]
@@ -27,14 +28,14 @@ struct Inner {
     now: Duration,
     tasks: BTreeMap<u64, (Group, BoxFuture<'static, ()>)>,
     next_task: u64,
-    /// Names of the tasks that were given to the workers, which must not be kept busy.
+    /// Names of the tasks spawned on worker threads, which must not be kept busy.
     on_workers: BTreeSet<String>,
     timers: BTreeMap<(Duration, u64), oneshot::Sender<()>>,
     next_timer: u64,
     random: u64,
 }
 
-/// The world in which the brokers of a test run. Clones are the same world.
+/// The scheduler and clock that all brokers of a test share. Clones share the same state.
 #[derive(Clone)]
 pub(super) struct World {
     inner: Arc<Mutex<Inner>>,
@@ -147,7 +148,7 @@ impl World {
         self.ready.lock().push_back(id);
     }
 
-    /// Ends the tasks of a process where they stand.
+    /// Drops all tasks of a process without running them further.
     pub(super) fn kill(&self, group: Group) {
         let mut inner = self.inner.lock();
         let kept = std::mem::take(&mut inner.tasks);
@@ -157,7 +158,7 @@ impl World {
         drop::<BTreeMap<_, _>>(ended);
     }
 
-    /// Polls one ready task, or lets time pass to the next timer. `false`: nothing can happen.
+    /// Polls one ready task, or advances time to the next timer. Returns `false` if neither exists.
     fn turn(&self) -> bool {
         let id = self.ready.lock().pop_front();
         let Some(id) = id else {
@@ -167,7 +168,7 @@ impl World {
             };
             inner.now = inner.now.max(at);
             drop(inner);
-            // A timer that nobody waits for is nothing.
+            // The sleep may have been cancelled.
             fire.send(()).unwrap_or_default();
             return true;
         };
@@ -188,8 +189,8 @@ impl World {
         true
     }
 
-    /// Runs everything until `future` is done; `None` when it can't be done any more or five
-    /// minutes have passed.
+    /// Runs all tasks until `future` completes. Returns `None` on deadlock or after five minutes of
+    /// virtual time.
     pub(super) fn run<T: Send + 'static>(
         &self,
         future: impl Future<Output = T> + Send + 'static,
@@ -215,12 +216,12 @@ impl World {
         }
     }
 
-    /// Names of the tasks that workers were given.
+    /// Names of the tasks spawned on worker threads.
     pub(super) fn on_workers(&self) -> BTreeSet<String> {
         self.inner.lock().on_workers.clone()
     }
 
-    /// Lets time pass.
+    /// Runs all tasks for `time` of virtual time.
     pub(super) fn pass(&self, time: Duration) {
         let sleep = self.env(Group::MAX).clock.sleep(time);
         self.run(sleep).unwrap();
@@ -231,7 +232,7 @@ impl World {
     }
 }
 
-/// Stops, fails or holds a process at one of its volume steps. Steps that only read don't count.
+/// Stops, fails or pauses a process at one of its volume steps. Reads are not counted.
 #[derive(Debug)]
 pub(super) struct Interrupt {
     steps: AtomicU64,
@@ -242,11 +243,11 @@ pub(super) struct Interrupt {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum How {
-    /// From this step on nothing happens and nothing answers.
+    /// This step and all later ones never run and never return.
     Stop,
-    /// Only this step answers like this.
+    /// Only this step has the given outcome.
     Once(StepOutcome),
-    /// Every step from this one on waits until it is released.
+    /// This step and all later ones wait for `release`.
     Hold,
 }
 
@@ -345,7 +346,7 @@ impl Site {
         outcome.expect_err("it should be refused")
     }
 
-    /// Every file that means something, with its bytes: tickets, probes and claims left out.
+    /// Every file with its content, except the `t-`, `~` and `own-` files of claims and probes.
     pub(super) fn files(&self) -> BTreeMap<String, Vec<u8>> {
         let volume = self.volume.clone();
         self.world
