@@ -1,4 +1,4 @@
-//! The settings of a lone broker that a suite brings up in its own process.
+//! The configuration of a single broker that a test suite starts in process.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,8 +12,8 @@ use store_adapter::ids::BrokerId;
 use store_adapter::journal::FlushPolicy;
 use store_adapter::volume::Reserve;
 
-/// The journal in one shard, fsynced, with small answers and the periods of the defaults. Topics
-/// are not made by being named, and nothing is compacted.
+/// One journal shard with fsync, small response limits and default intervals. Automatic topic
+/// creation and compaction are off.
 pub fn config() -> BootConfig {
     BootConfig {
         broker_id: BrokerId(0),

@@ -1,4 +1,4 @@
-//! What the loads need of a broker: topics created, counted and deleted.
+//! Topic administration and result checks for the loads, and running the load generator.
 
 use std::io::Write as _;
 use std::process::Stdio;
@@ -45,7 +45,7 @@ impl Client {
         })
     }
 
-    /// Records in the topic: every one acknowledged must be there, and no other.
+    /// Checks that the topic holds exactly the `count` acknowledged records.
     pub(super) fn expect_records(&self, name: &str, partitions: i32, count: u64) -> Result<()> {
         let found = self.runtime.block_on(async {
             let mut client = RawClient::connect(&self.address).await?;
@@ -58,8 +58,8 @@ impl Client {
         Ok(())
     }
 
-    /// Awaits that the logs of the topic have `count` records and markers together, and nothing
-    /// that is undecided. Markers may be written behind the answer to a commit.
+    /// Waits until the topic holds `count` records and markers in total, and no open transaction.
+    /// Markers may be written after the EndTxn response.
     pub(super) fn expect_decided(&self, name: &str, partitions: i32, count: u64) -> Result<()> {
         self.await_sum(name, count, async |client| {
             let ends = ops::list_offsets(client, name, partitions, ops::LATEST).await?;
@@ -69,7 +69,7 @@ impl Client {
         })
     }
 
-    /// Awaits that the committed offsets of `groups` in a topic are `count` together.
+    /// Waits until the committed offsets of `groups` in a topic sum to `count`.
     pub(super) fn expect_committed(
         &self,
         groups: &[String],
@@ -87,7 +87,7 @@ impl Client {
         })
     }
 
-    /// Asks until the sum is `count` and complete, at most 200 times, 50 ms apart.
+    /// Polls until the sum is `count` and final, at most 200 times, 50 ms apart.
     fn await_sum(
         &self,
         what: &str,
@@ -110,8 +110,7 @@ impl Client {
     }
 }
 
-/// Runs the load generator in a process of its own, so that its processor time and memory are not
-/// those of this one.
+/// Runs the load generator in its own process, so that its CPU time and memory are separate.
 pub(super) fn loadgen(address: &str, command: &str) -> Result<Report> {
     let output = loadgen_command(address, command)?
         .output()
@@ -119,7 +118,7 @@ pub(super) fn loadgen(address: &str, command: &str) -> Result<Report> {
     read_report(command, &output)
 }
 
-/// The same with a step between the preparation and the load, whose outcome is returned too.
+/// Like [`loadgen`], but calls `ready` between preparation and load, and returns its result too.
 pub(super) fn loadgen_after<T>(
     address: &str,
     command: &str,
@@ -134,7 +133,7 @@ pub(super) fn loadgen_after<T>(
         .with_context(|| format!("loadgen {command}"))?;
     let mut stdin = child.stdin.take().context("standard input")?;
     let stdout = child.stdout.as_mut().context("standard output")?;
-    // Without that line it has failed, which its output tells better.
+    // No line means that the load generator failed; its output has the better error message.
     let between = match read_line(stdout, PREPARATION) {
         Ok(_) => Some(ready()?),
         Err(_) => None,

@@ -1,6 +1,6 @@
-//! Three brokers on one machine, driven by the Java client: their rate beside a lone broker's, the
-//! time until a commit is visible, and the pauses that outages cause. Any error that reaches the
-//! application ends the benchmark.
+//! Three brokers on one machine, driven by the Java client: throughput compared with a single
+//! broker, the time until a commit is visible, and the pauses that outages cause. Any error that
+//! reaches the application ends the benchmark.
 
 #![allow(clippy::cast_precision_loss, reason = "reported to three digits")]
 
@@ -71,7 +71,7 @@ impl Load {
                     let mut leader = route::connect(&self.address, duty).await?;
                     let response = ops::produce(&mut leader, "wide", partition, batch.clone());
                     match response.await?.error_code {
-                        // The leader is still opening the partition.
+                        // NOT_LEADER_OR_FOLLOWER (6): the leader is still opening the partition.
                         6 => pause(Duration::from_millis(100)),
                         code => left -= ops::check(code, "Produce").map(|()| 1)?,
                     }
@@ -81,7 +81,7 @@ impl Load {
         })
     }
 
-    /// Runs a case for some seconds. `outage` begins after the second one.
+    /// Runs a case for `seconds`. `outage` starts after two seconds.
     pub(super) fn run(
         &mut self,
         shape: Shape,

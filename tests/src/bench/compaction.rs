@@ -19,7 +19,7 @@ const VALUE: [u8; 240] = [7; 240];
 const TIMES: i64 = 10;
 const PATIENCE: Duration = Duration::from_mins(20);
 
-/// Fills a topic, has it compacted, and deletes it.
+/// Fills a topic, waits for its compaction, and deletes it.
 pub(super) fn run(
     broker: &mut Running,
     topic: &str,
@@ -46,7 +46,7 @@ async fn compact(
         let batch = batch(offsets.map(|offset| offset % keys), now_ms - 600_000);
         bytes += to_all(client, topic, partitions, &batch).await?;
     }
-    // So much later that it closes the segments.
+    // A much later timestamp rolls the segments.
     to_all(client, topic, partitions, &batch(keys..=keys, now_ms)).await?;
     let (before, begin) = (broker.spent()?, now());
     ops::set_config(client, topic, "cleanup.policy", "compact").await?;
@@ -73,7 +73,7 @@ async fn compact(
 
 fn batch(keys: impl Iterator<Item = i64>, timestamp_ms: i64) -> Bytes {
     let record = |key: i64| Record {
-        // In no order, as keys come.
+        // Scrambled, because real keys are not sorted.
         key: Some(format!("{:016x}", key.wrapping_mul(0x2545_f491_4f6c_dd1d)).into()),
         value: Some(Bytes::from_static(&VALUE)),
     };
@@ -85,7 +85,7 @@ fn batch(keys: impl Iterator<Item = i64>, timestamp_ms: i64) -> Bytes {
     .build()
 }
 
-/// Sends a batch to every partition, in one request; how many bytes that is.
+/// Sends a batch to every partition in one request. Returns the bytes sent.
 async fn to_all(
     client: &mut RawClient,
     topic: &str,

@@ -92,8 +92,8 @@ impl Topics for Numbered {
     }
 }
 
-/// Times the heartbeats that compute the targets, with ten partitions for each member. With
-/// `is_mixed` there are ten subscriptions, each of which leaves out another tenth of the topics.
+/// Times the heartbeats that compute the target assignment, with ten partitions per member. With
+/// `is_mixed` there are ten subscriptions, each omitting a different tenth of the topics.
 fn assignment(
     figures: &mut Figures,
     members: usize,
@@ -183,7 +183,7 @@ fn rebalances(address: &str, group: &str, rounds: u32, pause_ms: u32) -> Result<
     Ok(String::from_utf8(output.stdout)?)
 }
 
-/// The times of commits by one member, one after the other.
+/// The latencies of sequential offset commits by one member, in ms.
 async fn commits(address: &str, members: u32) -> Result<Vec<f64>> {
     let (mut client, name) = (RawClient::connect(address).await?, format!("of-{members}"));
     let mut last = (String::new(), 0);

@@ -18,14 +18,14 @@ use crate::flights::child::tail;
 use crate::oracle::{KAFKA_VERSION, class_path};
 use crate::process::{Process, cache_dir, read_line, repository};
 
-/// Longest time that a client may take for its producers to be ready, and beyond a case's own.
+/// Timeout for the producers to become ready, and the grace period after a case's duration.
 const PATIENCE: Duration = Duration::from_mins(2);
 
 /// What the producers of a case do.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Shape {
     pub(super) producers: u32,
-    /// Records of a transaction.
+    /// Records per transaction.
     pub(super) records: u32,
     /// Partitions that a transaction's records go to.
     pub(super) touched: u32,
@@ -33,14 +33,14 @@ pub(super) struct Shape {
     pub(super) partitions: u32,
     /// Whether a transaction commits an offset.
     pub(super) offsets: bool,
-    /// Whether a consumer of committed records measures when they become visible.
+    /// Whether a read_committed consumer measures when records become visible.
     pub(super) watch: bool,
-    /// Transactions per second of all producers; 0 is as many as go.
+    /// Transactions per second across all producers; 0 is unlimited.
     pub(super) rate: u32,
 }
 
 impl Shape {
-    /// Records of each transaction to one partition of 16.
+    /// A workload whose transactions each write to one of 16 partitions.
     pub(super) fn new(producers: u32, records: u32) -> Self {
         Self {
             producers,
@@ -54,7 +54,7 @@ impl Shape {
     }
 }
 
-/// Where a case works, and for how long.
+/// The broker, topics and duration of a case.
 #[derive(Debug, Clone)]
 pub(super) struct Place {
     pub(super) bootstrap: String,
@@ -67,23 +67,23 @@ pub(super) struct Place {
     pub(super) time: Duration,
 }
 
-/// What a case gave.
+/// The result of a case.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct Outcome {
-    /// Transactions, warm-up included, those apart that came before the client was ready.
+    /// All transactions, including the warm-up but not those of the preparation.
     pub(super) all: u64,
-    /// Transactions of the measured span.
+    /// Transactions in the measured interval.
     pub(super) counted: u64,
     pub(super) p50_ms: f64,
     pub(super) p99_ms: f64,
     pub(super) max_ms: f64,
-    /// From the call of commit to the record in a consumer's hands, if that was watched.
+    /// Time from the commit call until a consumer has the record, if measured.
     pub(super) visible_p50_ms: f64,
     pub(super) visible_p99_ms: f64,
 }
 
-/// A client under way. Its producers go with each case, its process stays: a JVM is slow until its
-/// hot code is compiled.
+/// A running Java client. Each case gets new producers but reuses the process, because a JVM is
+/// slow until its hot code is compiled.
 #[derive(Debug)]
 pub(super) struct Driver {
     process: Process,
@@ -93,7 +93,7 @@ pub(super) struct Driver {
 }
 
 impl Driver {
-    /// Starts it; what it complains about is kept in `dir`.
+    /// Starts the client, with its standard error logged in `dir`.
     pub(super) fn start(dir: &Path) -> Result<Self> {
         let log = dir.join("java.log");
         let mut command = java("Transactions")?;
@@ -136,7 +136,7 @@ impl Driver {
     }
 }
 
-/// A case as the clients read it.
+/// The input line that describes a case to the client.
 fn case_line(shape: &Shape, place: &Place) -> String {
     let Shape {
         producers,
@@ -162,7 +162,7 @@ fn case_line(shape: &Shape, place: &Place) -> String {
     )
 }
 
-/// "done all=812 counted=640 p50_us=1900 p99_us=5210 ..."; what is not said is 0.
+/// Parses "done all=812 counted=640 p50_us=1900 p99_us=5210 ...". Missing values are 0.
 fn parse(line: &str) -> Option<Outcome> {
     let words = line.strip_prefix("done ")?.split(' ');
     let pairs: Option<Vec<(&str, u64)>> = words
@@ -207,7 +207,7 @@ pub(super) fn java(class: &str) -> Result<Command> {
     Ok(command)
 }
 
-/// A folder of the cache in which `compile` has put what it makes of `source` as it is now.
+/// Returns a cache directory with the output of `compile`, recompiling if `source` has changed.
 fn built(
     name: &str,
     source: &Path,

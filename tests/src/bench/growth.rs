@@ -21,7 +21,7 @@ enum Grown {
     Ids,
     Groups,
     Connections,
-    /// Megabytes, spread evenly over so many partitions.
+    /// Megabytes, spread evenly over the given number of partitions.
     Stored(u32),
 }
 
@@ -73,7 +73,7 @@ fn row(dir: &Path, name: String, size: Option<(Grown, usize)>) -> Result<Vec<Str
     let creation = (now() - begin).as_secs_f64();
     let memory =
         |broker: &mut Running| anyhow::Ok(broker.process().rss_bytes()? as f64 / MIB_BYTES);
-    // Work that the creation left, such as snapshots, does not count as idle.
+    // Background work after the creation, such as snapshots, must not count as idle CPU.
     pause(IDLE);
     let before = broker.spent()?;
     pause(IDLE);

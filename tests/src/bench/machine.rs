@@ -1,4 +1,4 @@
-//! Which machine the figures are of.
+//! Describes the machine that the benchmark runs on.
 
 use std::path::Path;
 
@@ -28,7 +28,7 @@ pub(super) fn describe(dir: &Path) -> Result<String> {
     ))
 }
 
-/// The type of the file system that `dir` is on: of the longest mount point above it.
+/// The file system type of the longest mount point that contains `dir`.
 fn file_system(dir: &Path) -> String {
     let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_owned());
     let mounts = std::fs::read_to_string("/proc/mounts").unwrap_or_default();
@@ -37,7 +37,7 @@ fn file_system(dir: &Path) -> String {
         let (point, kind) = (fields.nth(1)?, fields.next()?);
         dir.starts_with(point).then_some((point.len(), kind))
     });
-    // Of two mounts on one point the later one is seen.
+    // If two mounts share a mount point, the later one is visible.
     above
         .max_by_key(|(len, _)| *len)
         .map_or("an unknown file system", |(_, kind)| kind)

@@ -1,5 +1,5 @@
-//! `mirror` beside `MirrorMaker` 2, and `verify` beside plain fetching, from Apache Kafka to a lone
-//! broker. `--quick` leaves out `MirrorMaker`.
+//! Compares `mirror` with `MirrorMaker` 2, and `verify` with plain fetching, from Apache Kafka to a
+//! single broker. `--quick` skips `MirrorMaker`.
 
 #![allow(clippy::cast_precision_loss, reason = "reported to three digits")]
 

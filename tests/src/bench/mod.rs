@@ -3,7 +3,7 @@
 //! Only one broker is under load at a time. An error, a lost record or a duplicate ends the
 //! benchmark without results.
 //!
-//! Nothing here passes or fails by a time: it measures and prints.
+//! The benchmark only measures and prints; no timing makes it fail.
 
 #![allow(
     clippy::cast_precision_loss,
@@ -121,7 +121,7 @@ pub enum Tool {
     Loadgen(Box<loadgen::Args>),
 }
 
-/// Runs the benchmark or the tool and returns what is to be printed.
+/// Runs the benchmark or a tool, and returns the report to print.
 pub fn main(args: Args) -> Result<String> {
     match args.tool {
         Some(Tool::Cluster { ref gib }) => cluster::measure(&args, gib),
@@ -170,7 +170,7 @@ fn has(name: &str, text: &str) -> bool {
     name.to_lowercase().contains(&text.to_lowercase())
 }
 
-/// Says on standard error what is going on.
+/// Logs progress to standard error.
 #[allow(clippy::print_stderr, reason = "a command's own output")]
 fn progress(what: &str) {
     eprintln!("bench: {what}");

@@ -95,7 +95,6 @@ pub(super) fn cell(values: &[f64]) -> String {
     }
 }
 
-/// Least, median and most.
 fn spread(values: &[f64]) -> Option<(f64, f64, f64)> {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);

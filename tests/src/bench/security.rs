@@ -105,7 +105,7 @@ struct Broker {
 }
 
 impl Broker {
-    /// With an ACL for the load, and `others` that are for other users and topics.
+    /// Starts a broker with one ACL for the load, and `others` ACLs for other users and topics.
     fn start(subject: Subject, dir: &std::path::Path, others: u32) -> Result<Self> {
         let secured = Secured::new(&["SASL_SSL"], &["load"]).with_keys(dir);
         // The records have no timestamp.
@@ -160,7 +160,7 @@ impl Broker {
         admin.create_topic(&topic, CONNECTIONS)?;
         let outcome = work(self, &topic).context(self.running.subject.label())?;
         admin.delete_topic(&topic)?;
-        // Until its files are gone.
+        // Wait until the topic's files are deleted.
         pause(Duration::from_secs(1));
         Ok(outcome)
     }

@@ -1,4 +1,4 @@
-//! Who is measured, and in which durability.
+//! The brokers under test, and their durability settings.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use crate::gatewayproc::{self, Gateway, GatewayOptions};
 use crate::oracle::{KafkaNode, OracleOptions};
 use crate::process::Process;
 
-/// A broker in one durability.
+/// A broker with a durability setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Subject {
     /// The gateway, which syncs before it acknowledges.
@@ -46,7 +46,7 @@ pub(super) struct Cost {
     pub(super) cpu_us: f64,
     /// Fsyncs of files and directories. Kafka does not report them.
     pub(super) syncs: f64,
-    /// How often one of its threads was put on a core.
+    /// How often one of the broker's threads was scheduled on a core.
     pub(super) wake_ups: f64,
 }
 
@@ -61,13 +61,12 @@ impl Cost {
     }
 }
 
-/// A subject under way, with its data in a temporary directory.
+/// A running broker, with its data in a temporary directory.
 #[derive(Debug)]
 pub(super) struct Running {
-    /// Who it is.
     pub(super) subject: Subject,
     broker: Broker,
-    /// After the broker, so that it is deleted when the process has ended.
+    /// Declared after the broker, so that the directory is deleted after the process has ended.
     data: TempDir,
 }
 
@@ -78,19 +77,19 @@ enum Broker {
 }
 
 impl Running {
-    /// Starts it on no data, below `dir`.
+    /// Starts the broker with an empty data directory under `dir`.
     pub(super) fn start(subject: Subject, dir: &Path) -> Result<Self> {
         Self::with(subject, dir, &[])
     }
 
-    /// The same, with some keys of Kafka's set.
+    /// Like `start`, with extra Kafka configuration keys.
     pub(super) fn with(subject: Subject, dir: &Path, keys: &[(&str, &str)]) -> Result<Self> {
         let data = tempfile::tempdir_in(dir)?;
         let broker = if subject.is_kafka() {
             let mut options = OracleOptions {
                 flush_every_append: subject == Subject::KafkaFsync,
                 parent_dir: Some(data.path().to_owned()),
-                // What a deleted topic leaves on the disk must not add up over the cases.
+                // Files of deleted topics must not accumulate over the cases.
                 properties: vec![("log.segment.delete.delay.ms".into(), "10".into())],
                 ..OracleOptions::default()
             };
@@ -112,10 +111,10 @@ impl Running {
             let mut options = GatewayOptions {
                 overrides: vec![
                     format!("flush.policy={policy}"),
-                    // As the peer is set up.
+                    // Matches the configuration of the Kafka broker.
                     "group.initial.rebalance.delay.ms=0".to_owned(),
                 ],
-                // Not the binary of the tests, which checks itself as it goes.
+                // The test binary is not used, because it runs extra self-checks.
                 binary: Some(gatewayproc::build("release")?),
                 ..GatewayOptions::default()
             };
@@ -152,7 +151,7 @@ impl Running {
         self.data.path()
     }
 
-    /// What the broker has spent since it started.
+    /// The resources that the broker has used since startup.
     pub(super) fn spent(&mut self) -> Result<Cost> {
         let syncs = match &self.broker {
             Broker::Kafka(_) => 0,
@@ -170,7 +169,7 @@ impl Running {
         })
     }
 
-    /// Starts it again on its data after it was killed or stopped; returns with the port open.
+    /// Restarts a killed or stopped broker on its data, and waits until its port is open.
     pub(super) fn restart(&mut self) -> Result<()> {
         match &mut self.broker {
             Broker::Kafka(node) => node.restart(),

@@ -31,7 +31,7 @@ impl Table {
         self.add(what, values.collect::<Result<_>>()?)
     }
 
-    /// The table, after a description of the machine that has `dir`.
+    /// Returns the table, preceded by a description of the machine and the file system of `dir`.
     pub(super) fn finish(self, dir: &Path) -> Result<String> {
         let machine = machine::describe(dir)?;
         Ok(format!(

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::Parser;
 use tests::bench;
 
-/// The gateway's: row 8 runs its journal in this process.
+/// The gateway's allocator, because some benchmarks run product code in this process.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -61,7 +61,7 @@ fn main() -> anyhow::Result<()> {
     let mut out = std::io::stdout();
     match (arguments.seed, arguments.command) {
         (_, Some(Command::Soak { seconds, from })) => {
-            // Simulated tasks must not run inside of a tokio runtime, which would budget them.
+            // Simulated tasks must run outside tokio, whose cooperative budget would affect them.
             let runtime = tokio::runtime::Builder::new_current_thread().build()?;
             let clock = runtime.block_on(async { Env::real() }).clock;
             let end = clock.monotonic() + Duration::from_secs(seconds);

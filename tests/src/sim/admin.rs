@@ -1,4 +1,4 @@
-//! Clients that create, delete and create again, and one that asks for producer ids only.
+//! A client that creates, deletes and recreates topics, and one that only requests producer IDs.
 
 use gateway::api::{ApiRequest, ApiResponse};
 use kafka_protocol::error::ResponseError;
@@ -14,10 +14,10 @@ use super::net::Connection;
 use super::txns;
 use crate::raw::ops::topic_name;
 
-/// Requests for producer ids in flight.
+/// InitProducerId requests in flight.
 const IDS_IN_FLIGHT: usize = 40;
 
-/// Partitions that a topic of this name has: names end with the count.
+/// The partition count of a topic, which is the suffix of its name.
 pub(crate) fn partitions_of(name: &str) -> usize {
     name.rsplit('-')
         .next()
@@ -26,7 +26,7 @@ pub(crate) fn partitions_of(name: &str) -> usize {
 
 /// Creates and deletes topics for ever.
 pub(crate) async fn churn(client: Client, auto_partitions: u32) {
-    // What was asked for when a connection broke is asked for again.
+    // A creation that a broken connection interrupted is retried.
     let mut again: Option<String> = None;
     loop {
         let connection = client.connect().await;
@@ -55,7 +55,7 @@ pub(crate) async fn churn(client: Client, auto_partitions: u32) {
     }
 }
 
-/// Who reads records of transactions has no naive model of compaction.
+/// The transaction checks do not model compaction.
 const UNCOMPACTED: (&str, &str) = ("cleanup.policy", "delete");
 
 fn config((key, value): (&'static str, &'static str)) -> CreatableTopicConfig {
@@ -144,7 +144,7 @@ async fn delete(client: &Client, connection: &Connection) -> Option<i16> {
     Some(code)
 }
 
-/// Looks at topics as they are; `None` when the connection broke.
+/// Checks topic metadata against the history; `None` when the connection broke.
 async fn observe(
     client: &Client,
     connection: &Connection,
@@ -168,7 +168,7 @@ async fn observe(
     Some(0)
 }
 
-/// Takes note of a topic in Metadata, which exists whole or not at all.
+/// Records a topic from a Metadata response, and checks that it has all its partitions.
 pub(crate) fn seen(client: &Client, topic: &MetadataResponseTopic) {
     let name = topic.name.as_ref().map_or("", |name| name.as_str());
     client
@@ -180,7 +180,7 @@ pub(crate) fn seen(client: &Client, topic: &MetadataResponseTopic) {
     }
 }
 
-/// Asks for producer ids for ever.
+/// Requests producer IDs for ever.
 pub(crate) async fn ids(client: Client) {
     loop {
         let connection = client.connect().await;

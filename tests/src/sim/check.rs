@@ -1,5 +1,5 @@
-//! What must hold in the end: the whole log against the history, and the dedupe window against a
-//! naive model that only replays the log.
+//! The final checks: each log against the history, and the deduplication window against a naive
+//! model that only replays the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,9 +15,9 @@ use super::reader::{contiguous, fetch_request};
 use super::txns;
 use crate::raw::batch::{BatchSpec, Record};
 
-/// Batches of the dedupe window.
+/// Batches in the deduplication window.
 const WINDOW: usize = 5;
-/// How often a question is repeated that was answered by "try again".
+/// Maximum retries after retriable errors.
 const TRIES: u32 = 200;
 
 /// Why a check could not be made.
@@ -39,7 +39,7 @@ pub(crate) async fn check(client: &Client) -> Result<(), Failure> {
             let log = read_log(client, &connection, place, 0).await?;
             let committed = read_log(client, &connection, place, 1).await?;
             let [all, stable] = [&log, &committed].map(|log| {
-                // Not batches: joining files may drop one that compaction has emptied.
+                // Compares offsets, because merging files may drop a batch that compaction emptied.
                 let offsets = log
                     .batches
                     .iter()
@@ -69,8 +69,8 @@ pub(crate) async fn check(client: &Client) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The topics: whole, and those that must exist. Besides them the partitions that a power cut
-/// without syncs damaged.
+/// Checks that the expected topics exist with all partitions online. Returns the topics, and the
+/// partitions that a power cut without fsync corrupted.
 async fn topics(
     client: &Client,
     connection: &Connection,
@@ -114,11 +114,11 @@ async fn topics(
     Ok((targets, offline))
 }
 
-/// All of a log, as a reader of some isolation sees it.
+/// A whole log, as read at one isolation level.
 #[derive(Default)]
 pub(crate) struct Log {
     pub(crate) batches: Vec<ReadBatch>,
-    /// Where it begins: what was before is gone, by retention.
+    /// The log start offset; retention has deleted earlier records.
     pub(crate) start: i64,
     /// Producer ids and first offsets of aborted transactions, each once.
     pub(crate) aborted: Vec<(i64, i64)>,
@@ -126,7 +126,7 @@ pub(crate) struct Log {
     pub(crate) last_stable: i64,
 }
 
-/// Reads a log up to what its isolation shows.
+/// Reads a log up to the high watermark, or up to the last stable offset for read_committed.
 pub(crate) async fn read_log(
     client: &Client,
     connection: &Connection,
@@ -184,7 +184,7 @@ pub(crate) async fn read_log(
     }
 }
 
-/// Offsets, promises, order.
+/// Checks a log's offsets, acknowledged records and sequence order against the history.
 fn against_history(client: &Client, place: Place, log: &Log) {
     let history = &client.history;
     let mut at: BTreeMap<RecordId, i64> = BTreeMap::new();
@@ -241,7 +241,7 @@ fn against_history(client: &Client, place: Place, log: &Log) {
         let justified = last
             .get(&batch.first.session)
             .is_some_and(|sequence| *sequence > batch.first.sequence);
-        // What justifies it may be gone with the beginning of the log.
+        // Retention or compaction may have deleted the record that justifies the rejection.
         let whole = log.start == 0 && !history.compacts();
         if batch.first.place == place && history.durable() && whole && !justified {
             history.violation(&format!(
@@ -251,7 +251,7 @@ fn against_history(client: &Client, place: Place, log: &Log) {
     }
 }
 
-/// What a naive reader of the log expects of a batch.
+/// The Produce result that the model expects for a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Expected {
     Duplicate(i64),
@@ -259,7 +259,7 @@ enum Expected {
     OutOfOrder,
 }
 
-/// Producer states by nothing but a replay.
+/// Producer state, rebuilt only by replaying the log.
 #[derive(Default)]
 struct Model {
     end: i64,
@@ -299,7 +299,7 @@ impl Model {
     }
 }
 
-/// Sends what every producer of the log sent last, something older, and what comes next.
+/// Probes deduplication for each producer with its last batches, older ones, and new ones.
 async fn window(
     client: &Client,
     connection: &Connection,

@@ -1,4 +1,4 @@
-//! Clients as real ones behave: what every one of them needs, and what answers say.
+//! Code shared by the simulated clients: connecting, sending requests and parsing responses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,23 +23,20 @@ use super::history::{History, Place, RecordId};
 use super::net::{Connection, Network};
 use crate::raw::ops::topic_name;
 
-/// Stands for the first offset of a log in ListOffsets.
+/// The ListOffsets timestamp that selects the log start offset.
 const EARLIEST: i64 = -2;
-/// How long a client waits for an answer.
+/// How long a client waits for a response.
 pub(super) const PATIENCE: Duration = Duration::from_secs(3);
 
 /// A topic that clients use.
 #[derive(Debug, Clone)]
 pub(crate) struct Target {
-    /// Its id.
     pub(crate) id: Uuid,
-    /// Its name.
     pub(crate) name: String,
-    /// How many partitions it has.
     pub(crate) partitions: i32,
 }
 
-/// What every client has.
+/// A client's handles on the simulation.
 #[derive(Clone)]
 pub(crate) struct Client {
     pub(crate) world: World,
@@ -53,14 +50,14 @@ pub(crate) struct Client {
 pub(crate) struct ReadBatch {
     pub(crate) header: BatchHeader,
     pub(crate) records: Vec<RecordId>,
-    /// Their offsets.
+    /// The offset of each record.
     pub(crate) offsets: Vec<i64>,
-    /// What a control batch says.
+    /// The marker, if this is a control batch.
     pub(crate) marker: Option<EndTxnMarker>,
 }
 
 impl ReadBatch {
-    /// Offsets and records.
+    /// The records with their offsets.
     pub(crate) fn placed(&self) -> impl Iterator<Item = (i64, RecordId)> + '_ {
         let records = self.records.iter().copied();
         self.offsets.iter().copied().zip(records)
@@ -79,7 +76,7 @@ impl Client {
         self.connect_elsewhere(None).await
     }
 
-    /// Connects as a client does that `left` did not serve.
+    /// Connects to an instance other than `left`, if there is one.
     pub(crate) async fn connect_elsewhere(&self, left: Option<u64>) -> Connection {
         loop {
             if let Some(connection) = self.net.connect(&self.env, left).await {
@@ -89,7 +86,7 @@ impl Client {
         }
     }
 
-    /// The answer to what was sent; `None` when it does not come.
+    /// Waits for a response; `None` on timeout or a broken connection.
     pub(crate) async fn answer(&self, wait: oneshot::Receiver<ApiResponse>) -> Option<ApiResponse> {
         tokio::select! {
             biased;
@@ -98,7 +95,7 @@ impl Client {
         }
     }
 
-    /// Sends one request and waits for its answer.
+    /// Sends one request and waits for its response.
     pub(crate) async fn ask(
         &self,
         connection: &Connection,
@@ -109,7 +106,7 @@ impl Client {
         self.answer(wait).await
     }
 
-    /// A fresh producer id, asked for until there is one.
+    /// Requests a new producer ID, retrying until it succeeds.
     pub(crate) async fn producer_id(&self) -> i64 {
         let mut connection = self.connect().await;
         loop {
@@ -123,7 +120,7 @@ impl Client {
         }
     }
 
-    /// Where a log begins; `None` when there is no answer to that now.
+    /// The log start offset; `None` if the request fails.
     pub(crate) async fn earliest(&self, connection: &Connection, place: Place) -> Option<i64> {
         let name = self.history.topics().get(&place.0)?.name.clone();
         let partition = ListOffsetsPartition::default()
@@ -175,7 +172,7 @@ pub(crate) fn init_producer_id() -> ApiRequest {
     ApiRequest::InitProducerId(Box::new(request))
 }
 
-/// The batches of a Fetch answer.
+/// Parses the batches of a Fetch response.
 pub(crate) fn read_batches(records: &[Segment]) -> Result<Vec<ReadBatch>, String> {
     let mut batches = Vec::new();
     for part in records {

@@ -14,33 +14,33 @@ use tokio::sync::oneshot;
 use super::executor::{NodeId, World};
 use super::history::History;
 
-/// How often a disk misbehaves.
+/// Fault rates of a disk. A *step* is one file operation.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct DiskRates {
-    /// Syncs that take 200 ms, in a hundred.
+    /// Syncs that take 200 ms, in percent.
     pub(crate) slow_sync: u64,
-    /// Syncs that fail, in a thousand.
+    /// Syncs that fail, per thousand.
     pub(crate) fail_sync: u64,
-    /// Writes that fail, some of them half done, in a thousand.
+    /// Writes that fail, possibly after a partial write, per thousand.
     pub(crate) fail_write: u64,
-    /// Other steps that fail, done or not, in a thousand.
+    /// Other steps that fail, whether or not they took effect, per thousand.
     pub(crate) fail_other: u64,
-    /// Renames and removals that answer an error and are executed later, in a thousand.
+    /// Renames and removals that return an error but take effect later, per thousand.
     pub(crate) late: u64,
-    /// Longest usual step, microseconds.
+    /// Maximum latency of an ordinary step, in microseconds.
     pub(crate) latency_us: u64,
 }
 
-/// How long an instance waits before it names itself owner of an area, at most.
+/// How many times a claim waits `CLAIM_WAIT` for its victim, at most.
 const CLAIM_WAITS: u32 = 600;
 const CLAIM_WAIT: Duration = Duration::from_micros(500);
 
-/// What happens at a step.
+/// A kill or pause that fires at a chosen step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Trap {
     /// The process is killed before the step.
     KillBefore,
-    /// The process is killed behind the step.
+    /// The process is killed after the step.
     KillBehind,
     /// The process is paused before the step.
     Pause,
@@ -51,12 +51,12 @@ pub(crate) enum Trap {
 pub(crate) struct Spot {
     op: StepOp,
     path: &'static str,
-    /// How many such steps pass first.
+    /// How many matching steps to skip first.
     skip: u64,
 }
 
 impl Spot {
-    /// The path of a rename is its target.
+    /// A rename is matched by its target path.
     pub(crate) const fn at(op: StepOp, path: &'static str) -> Self {
         Self { op, path, skip: 0 }
     }
@@ -87,13 +87,13 @@ struct Armed {
 struct State {
     rates: DiskRates,
     armed: Option<Armed>,
-    /// Who is paused when this instance names itself owner of an area, and of which.
+    /// The instance to pause when this one claims the given area.
     victim: Option<(Arc<Disk>, String)>,
-    /// Tickets that this instance has made, and the area of the one that it has checked the owner
-    /// for and not renamed yet.
+    /// The number of tickets (temporary files) that this instance has created. `replacing` is the
+    /// area of a replace that has passed its owner check but is not yet renamed.
     tickets: u64,
     replacing: Option<String>,
-    /// Nothing fails any more.
+    /// Fault injection has ended.
     calm: bool,
     /// Reads of the assignment fail.
     deaf: bool,
@@ -136,12 +136,12 @@ impl Disk {
         })
     }
 
-    /// Sets a trap at the `steps`th step from now; completes when it has sprung.
+    /// Sets a trap at the `steps`th step from now. The receiver completes when the trap fires.
     pub(crate) fn arm(&self, steps: u64, trap: Trap) -> oneshot::Receiver<()> {
         self.set_trap(None, steps, trap)
     }
 
-    /// The same at a certain kind of step.
+    /// Sets a trap at a matching step.
     pub(crate) fn arm_at(&self, spot: Spot, trap: Trap) -> oneshot::Receiver<()> {
         self.set_trap(Some(spot), spot.skip + 1, trap)
     }
@@ -161,13 +161,13 @@ impl Disk {
         wait
     }
 
-    /// Pauses `victim` when this instance names itself owner of `area`: in the middle of a replace
-    /// that the victim has begun since this instance looked for such, if it does any in time.
+    /// Pauses `victim` when this instance claims `area`. If possible, the pause lands in the middle
+    /// of a replace that the victim began after this instance scanned for tickets.
     pub(crate) fn pause_at_claim(&self, victim: &Arc<Self>, area: &str) {
         self.state.lock().victim = Some((victim.clone(), area.to_owned()));
     }
 
-    /// Holds the naming of an owner back until the victim is where it hurts.
+    /// Delays the claim until the victim is between its owner check and its rename.
     async fn wait_for_victim(&self, target: &str) {
         let victim = self.state.lock().victim.clone();
         let Some((victim, area)) = victim.filter(|(_, area)| names_owner(target, area)) else {
@@ -196,7 +196,7 @@ impl Disk {
         }
     }
 
-    /// Follows the replaces of this instance.
+    /// Tracks the progress of this instance's file replacements.
     fn follow(&self, step: &Step) {
         let mut state = self.state.lock();
         match step.op {
@@ -213,29 +213,28 @@ impl Disk {
         }
     }
 
-    /// Takes the trap away.
+    /// Removes the trap.
     pub(crate) fn disarm(&self) {
         self.state.lock().armed = None;
     }
 
-    /// Ends every fault.
+    /// Ends fault injection, and removes the trap.
     pub(crate) fn calm(&self) {
         let mut state = self.state.lock();
         (state.calm, state.deaf) = (true, false);
         state.armed = None;
     }
 
-    /// Whether an event of probability `rate` in a thousand happens; never once calm.
+    /// True with a probability of `rate` per thousand, until fault injection ends.
     pub(crate) fn unlucky(&self, rate: u64) -> bool {
         !self.state.lock().calm && self.world.below(1000) < rate
     }
 
-    /// The rates.
     pub(crate) fn rates(&self) -> DiskRates {
         self.state.lock().rates
     }
 
-    /// A step of something that is not a volume.
+    /// A step outside the volume, with the same latency and traps.
     pub(crate) async fn point(&self, name: &str, slow: bool) {
         let op = if slow {
             StepOp::SyncData
@@ -275,7 +274,7 @@ impl Disk {
         outcome
     }
 
-    /// Counts a step, and springs the trap when its time has come.
+    /// Counts a step, and fires the trap if it is due.
     async fn spring(&self, step: Option<&Step>) -> Option<Trap> {
         let armed = {
             let mut state = self.state.lock();
@@ -297,7 +296,7 @@ impl Disk {
             Trap::KillBefore | Trap::KillBehind => self.world.kill(self.node),
             Trap::Pause => self.world.pause(self.node),
         }
-        // Nobody may wait for it any more.
+        // The receiver may have been dropped.
         armed.sprung.send(()).unwrap_or_default();
         if trap == Trap::Pause {
             // Not scheduled again before it is resumed.
@@ -398,7 +397,7 @@ impl StepHook for Hook {
     }
 }
 
-/// Whether `target` names the owner of `area`.
+/// Whether `target` is the file that records the owner of `area`.
 fn names_owner(target: &str, area: &str) -> bool {
     target == format!("__cluster/owners/{area}/current.json")
 }

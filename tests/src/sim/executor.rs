@@ -29,7 +29,7 @@ const START_WALL_MS: i64 = 1_790_000_000_000;
 struct Task {
     node: NodeId,
     name: String,
-    /// Out of its place while it is polled.
+    /// `None` while the task is being polled.
     future: Option<BoxFuture<'static, ()>>,
 }
 
@@ -53,7 +53,7 @@ struct State {
     log: Vec<String>,
 }
 
-/// Tasks that may run. Apart from the state, because wakers fire while it is locked.
+/// Runnable tasks. Separate from `State`, because wakers fire while that is locked.
 #[derive(Default)]
 struct Ready(Mutex<BTreeSet<TaskId>>);
 
@@ -154,7 +154,7 @@ impl World {
         drop(dropped);
     }
 
-    /// Stops scheduling a process; time goes on.
+    /// Stops scheduling a process, while time keeps advancing.
     pub fn pause(&self, node: NodeId) {
         self.set_paused(node, true);
     }
@@ -224,17 +224,17 @@ impl World {
         }
     }
 
-    /// A random index of something of `len` elements; 0 for an empty one.
+    /// A random index below `len`; 0 if `len` is 0.
     pub fn index(&self, len: usize) -> usize {
         usize::try_from(self.below(len as u64)).unwrap_or(0)
     }
 
-    /// A random number from 0 to `bound` - 1, which is positive.
+    /// A random number below `bound`, which must be positive.
     pub fn small(&self, bound: i32) -> i32 {
         i32::try_from(self.below(u64::from(bound.unsigned_abs()))).unwrap_or(0)
     }
 
-    /// Whether an event of probability `percent` in a hundred happens.
+    /// True with a probability of `percent`.
     pub fn chance(&self, percent: u64) -> bool {
         self.below(100) < percent
     }
@@ -286,7 +286,7 @@ impl World {
         format!("at {:?}, tasks: {}", state.now, names.join(" "))
     }
 
-    /// Takes every remaining task down, so that what they hold is released.
+    /// Drops all remaining tasks to release their resources.
     pub fn shut_down(&self) {
         let tasks = std::mem::take(&mut self.state.lock().tasks);
         drop(tasks);
@@ -334,7 +334,7 @@ impl World {
             task.future = Some(future);
             None
         } else {
-            // Killed from within.
+            // The task killed its own node.
             Some(future)
         };
         drop(state);
@@ -477,7 +477,7 @@ impl Future for Sleep {
 impl Drop for Sleep {
     fn drop(&mut self) {
         if let Some(key) = self.key.take() {
-            // `try_lock`: dropped while the world is locked, it leaves a timer that wakes nobody.
+            // The world may be locked during the drop. That only leaves a harmless stale timer.
             if let Some(mut state) = self.world.state.try_lock() {
                 state.timers.remove(&key);
             }

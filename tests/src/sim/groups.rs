@@ -1,13 +1,13 @@
-//! Consumer groups: clients that commit offsets, look at them, and share partitions as members;
-//! and the ledger that judges what they are told.
+//! Consumer groups: clients that commit and fetch offsets or share partitions as members, and the
+//! ledger that validates the responses.
 //!
-//! Offsets of a key only grow in what is sent, so an answer shows at once whether an acknowledged
-//! commit was lost. A commit whose answer never came may take effect at any later time, as a
-//! request that hangs in a network does.
+//! The offsets sent for a key only increase, so a fetched offset shows immediately whether an
+//! acknowledged commit was lost. A commit that got no response may take effect at any later time,
+//! like a request delayed in a network.
 //!
-//! Who gets a partition in a generation asks where to begin, as consumers do, and never begins
-//! below what was accepted of a generation before: also where that is answered later, or is only
-//! seen to be committed.
+//! A member fetches the committed offset of each partition that it is assigned. That offset must
+//! never be below a commit accepted from an earlier generation, even if that commit is acknowledged
+//! later or only shows up in an OffsetFetch response.
 
 pub(crate) mod consumers;
 
@@ -42,9 +42,9 @@ pub(crate) const SHARED_GROUP: &str = "shared";
 /// Session and rebalance timeout of members, ms.
 const SESSION_MS: i32 = 400;
 const REBALANCE_MS: i32 = 600;
-/// What members share: numbers from 0.
+/// The number of partitions that members share.
 const SHARED: i32 = 6;
-/// Codes by which a coordinator says "try again, perhaps elsewhere".
+/// COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE and NOT_COORDINATOR.
 const AGAIN: [i16; 3] = [14, 15, 16];
 const REBALANCE_IN_PROGRESS: i16 = 27;
 const ILLEGAL_GENERATION: i16 = 22;
@@ -56,42 +56,42 @@ const STALE_MEMBER_EPOCH: i16 = 113;
 /// Group, topic, partition.
 type Key = (String, String, i32);
 
-/// A generation of the group: the server that it is of, and its number there.
+/// A generation of the group: the coordinator's instance number, and the generation ID.
 type Generation = (u64, i32);
 
-/// What became of the commits of a key.
+/// The known state of a key's commits.
 #[derive(Debug, Default, Clone)]
 struct Fate {
     sent: i64,
-    /// The largest that was acknowledged, or seen.
+    /// The largest offset that was acknowledged or fetched.
     acked: i64,
-    /// Sent and never answered well.
+    /// Offsets that were sent but never acknowledged.
     open: BTreeSet<i64>,
-    /// The largest that was sent before the last deletion of the group that was acknowledged.
+    /// The largest offset sent before the last acknowledged deletion of the group.
     gone: i64,
-    /// A deletion was sent and not answered well: it may take effect at any later time.
+    /// A deletion was sent but not acknowledged, so it may take effect at any later time.
     may_go: bool,
-    /// A deletion is under way. Its client may end before it is answered.
+    /// A deletion is in flight. Its client may be killed before the response arrives.
     going: bool,
 }
 
 #[derive(Debug, Default)]
 struct Inner {
     keys: BTreeMap<Key, Fate>,
-    /// The newest generation that a server told anybody.
+    /// The newest generation that each instance has returned for a group.
     generations: BTreeMap<(u64, String), i32>,
-    /// Who has what in a generation. Membership is durable, so this holds across servers.
+    /// Each partition's owner in a generation. Membership is durable, so this holds across servers.
     assigned: BTreeMap<(String, i32), BTreeMap<i32, String>>,
     /// The generation in which a commit of a member was sent, by key and offset.
     sent_in: BTreeMap<(Key, i64), Generation>,
-    /// The largest offset that was accepted in each generation, as far as anybody knows.
+    /// The largest offset known to be accepted in each generation.
     accepted: BTreeMap<Key, BTreeMap<Generation, i64>>,
-    /// The least offset at which each generation began to read.
+    /// The lowest offset at which each generation started reading.
     begun: BTreeMap<Key, BTreeMap<Generation, i64>>,
     moves_live: bool,
-    /// What each member of the consumer group believes.
+    /// Each consumer-protocol member's view of its assignment.
     beliefs: BTreeMap<u32, consumers::Belief>,
-    /// Heartbeats that were answered well, by member.
+    /// Successful heartbeats, by member.
     stable: BTreeMap<u32, u64>,
     begins: u64,
     commits: u64,
@@ -100,7 +100,7 @@ struct Inner {
 }
 
 impl Inner {
-    /// It shows that a commit was accepted. What is wrong with that.
+    /// Records an accepted commit. Fails if a later generation started reading below it.
     fn accept(&mut self, key: &Key, offset: i64) -> Result<(), String> {
         let Some(of) = self.sent_in.get(&(key.clone(), offset)).copied() else {
             return Ok(());
@@ -119,12 +119,12 @@ impl Inner {
         }
     }
 
-    /// Among several brokers a group may move to an older process, so only its number counts.
+    /// With several brokers a group may move to an older process, so only the generation ID counts.
     fn order(&self, (server, number): Generation) -> Generation {
         (if self.moves_live { 0 } else { server }, number)
     }
 
-    /// A generation begins to read. What is wrong with that.
+    /// Records where a generation starts reading. Fails if an earlier one committed past that.
     fn begin(&mut self, key: &Key, by: Generation, at: i64) -> Result<(), String> {
         self.begins += 1;
         let by = self.order(by);
@@ -145,7 +145,7 @@ fn below(key: &Key, (by, at): (Generation, i64), (of, offset): (Generation, i64)
     format!("{key:?}: {by:?} began at {at}, though {of:?} had {offset} accepted")
 }
 
-/// What groups were told.
+/// Records and validates the responses to group requests.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger(Mutex<Inner>);
 
@@ -158,12 +158,12 @@ impl Ledger {
         }))
     }
 
-    /// Heartbeats that were answered well, by member.
+    /// Successful heartbeats, by member.
     pub(crate) fn stable(&self) -> BTreeMap<u32, u64> {
         self.0.lock().stable.clone()
     }
 
-    /// What was done, in numbers.
+    /// Counts of the operations, for the report.
     pub(crate) fn summary(&self) -> String {
         let inner = self.0.lock();
         let generations = inner.assigned.len();
@@ -175,7 +175,7 @@ impl Ledger {
         )
     }
 
-    /// The next offset of a key; `of` the generation that it is committed in, if it is in any.
+    /// The next offset to commit for a key. A commit outside a generation has generation ID -1.
     fn next(&self, key: &Key, of: Generation) -> i64 {
         let mut inner = self.0.lock();
         let fate = inner.keys.entry(key.clone()).or_default();
@@ -199,13 +199,13 @@ impl Ledger {
         judge(client, accepted);
     }
 
-    /// A member begins to read a partition; `looked` is from before it asked where.
+    /// Records where a member starts reading: the key's state before OffsetFetch, and the offset.
     fn begins(&self, client: &Client, key: &Key, by: Generation, looked: &(Fate, i64)) {
         let (before, at) = (&looked.0, looked.1.max(0));
         let mut inner = self.0.lock();
         let now = inner.keys.entry(key.clone()).or_default();
         if before.open.contains(&at) || now.open.contains(&at) {
-            // One that was never answered may have passed those that were sent behind it.
+            // An unacknowledged commit may have been applied after commits that were sent later.
             return;
         }
         let begun = inner.begin(key, by, at);
@@ -213,17 +213,17 @@ impl Ledger {
         judge(client, begun);
     }
 
-    /// What is known of a key before it is looked at.
+    /// A copy of a key's state, taken before an OffsetFetch request.
     fn before(&self, key: &Key) -> Fate {
         self.0.lock().keys.get(key).cloned().unwrap_or_default()
     }
 
-    /// Judges an offset that was seen; `before` is from before it was asked for.
+    /// Validates a fetched offset. `before` is the key's state before the request.
     fn seen(&self, client: &Client, key: &Key, before: &Fate, offset: i64) {
         let mut inner = self.0.lock();
         inner.looks += 1;
         let fate = inner.keys.entry(key.clone()).or_default();
-        // None is -1, and before the first commit.
+        // OffsetFetch returns -1 for no offset, which orders before the first commit.
         let offset = offset.max(0);
         let late = before.open.contains(&offset) || fate.open.contains(&offset);
         let lost = offset < before.acked && !before.may_go && !before.going;
@@ -321,41 +321,41 @@ fn group_id(group: &str) -> GroupId {
     GroupId(text(group))
 }
 
-/// Who a member is to its coordinator.
+/// A member's ID and generation.
 #[derive(Debug, Clone, Default)]
 struct Membership {
     id: StrBytes,
     generation: i32,
-    /// The generation of the last commit that it did not wait for, and who waits.
+    /// The generation of the last asynchronous commit, and whether that commit has finished.
     behind: Option<(Generation, Arc<AtomicBool>)>,
 }
 
 impl Membership {
-    /// The coordinator does not know it any more.
+    /// Resets a member that the coordinator no longer knows.
     fn forget(&mut self) {
         self.id = StrBytes::default();
         self.generation = 0;
     }
 
-    /// Whether a commit that was sent in this generation may still be on its way: the next one
-    /// could pass it on another connection.
+    /// Whether a commit of this generation may still be in flight. The next commit could overtake
+    /// it on another connection.
     fn is_behind(&self, of: Generation) -> bool {
         let behind = self.behind.as_ref();
         behind.is_some_and(|(sent, heard)| *sent == of && !heard.load(Ordering::Relaxed))
     }
 }
 
-/// A commit on its way.
+/// A commit in flight.
 struct Sent {
     key: Key,
     offset: i64,
     of: Generation,
-    /// There was a newer generation already.
+    /// A newer generation already existed when it was sent.
     stale: bool,
     answer: oneshot::Receiver<ApiResponse>,
 }
 
-/// Commits one offset and takes note of the answer; `None` when the connection broke.
+/// Commits one offset and records the response; `None` when the connection broke.
 async fn commit(
     client: &Client,
     ledger: &Ledger,
@@ -432,8 +432,8 @@ async fn heard_commit(client: &Client, ledger: &Ledger, sent: Sent) -> Option<i1
     Some(code)
 }
 
-/// Looks at a committed offset, and what was known of the key before; `None` when the connection
-/// broke, or nothing can be said now.
+/// Fetches a committed offset, and returns it with the key's state before the request. `None` on a
+/// broken connection or an error response.
 async fn look(
     client: &Client,
     ledger: &Ledger,
@@ -450,7 +450,7 @@ async fn look(
         .with_topics(Some(vec![asked]))
         .with_require_stable(client.world.chance(50));
     let request = ApiRequest::OffsetFetch(Box::new(request));
-    // An instance that was taken over may answer from what it remembers, as Kafka's does.
+    // A replaced instance may respond from stale state, as a Kafka coordinator does.
     let duty = Duty::Group(group.clone());
     let newest = || client.net.answers_for(connection.server, &duty);
     let trusted = newest();
@@ -479,7 +479,7 @@ async fn look(
     }
 }
 
-/// Deletes a group, if it is there; false when the connection is of no more use.
+/// Deletes a group if it exists. Returns false when the client must reconnect.
 async fn delete(client: &Client, ledger: &Ledger, connection: &Connection, group: &str) -> bool {
     let request = DeleteGroupsRequest::default().with_groups_names(vec![group_id(group)]);
     let request = ApiRequest::DeleteGroups(Box::new(request));
@@ -512,8 +512,8 @@ pub(crate) fn simple(number: u32) -> String {
     format!("simple-{number}")
 }
 
-/// Commits, looks and sometimes deletes, for a group without members, for ever. Nobody else commits
-/// for it.
+/// Commits and fetches offsets for a group without members, and sometimes deletes it, for ever. No
+/// other client commits for that group.
 pub(crate) async fn committer(client: Client, ledger: Arc<Ledger>, group: String, on: Target) {
     let simple = Membership {
         generation: -1,
@@ -544,7 +544,7 @@ pub(crate) async fn committer(client: Client, ledger: Arc<Ledger>, group: String
     }
 }
 
-/// What a member knows of its group.
+/// The group, topic and handles that a member works with.
 #[derive(Clone)]
 pub(crate) struct Share {
     pub(crate) client: Client,
@@ -556,7 +556,7 @@ pub(crate) struct Share {
     pub(crate) number: u32,
 }
 
-/// A member of a group, for ever: joins, works, pauses for too long, leaves, comes back.
+/// Runs a member for ever: it joins, commits, exceeds its session timeout, leaves and rejoins.
 pub(crate) async fn member(share: Share) {
     let mut member = Membership::default();
     loop {
@@ -568,7 +568,7 @@ pub(crate) async fn member(share: Share) {
     }
 }
 
-/// One membership from its join to its end; `None` when the connection is of no more use.
+/// Takes part in one generation; `None` when the client must reconnect.
 async fn round(share: &Share, connection: &Connection, member: &mut Membership) -> Option<()> {
     let Share {
         client,
@@ -606,13 +606,13 @@ async fn round(share: &Share, connection: &Connection, member: &mut Membership) 
             } else {
                 commit_behind(share, connection, &key, member).await?;
                 if !client.net.is_calm() && client.world.chance(30) {
-                    // It comes back on another connection.
+                    // Reconnect while the commit is in flight.
                     return None;
                 }
             }
         }
         if !client.net.is_calm() && client.world.chance(3) {
-            // Longer than its session.
+            // May exceed the session timeout.
             client.pause(300, 900).await;
         }
         let request = HeartbeatRequest::default()
@@ -645,7 +645,7 @@ async fn round(share: &Share, connection: &Connection, member: &mut Membership) 
     Some(())
 }
 
-/// Commits as consumers do that go on: somebody else hears the answer.
+/// Commits asynchronously: another task waits for the response.
 async fn commit_behind(
     share: &Share,
     connection: &Connection,
@@ -665,7 +665,7 @@ async fn commit_behind(
     Some(())
 }
 
-/// Joins; the outer `None`: the connection broke; the inner: try again.
+/// Sends JoinGroup. `None` means reconnect, and `Some(None)` means retry.
 async fn join(
     client: &Client,
     connection: &Connection,
@@ -711,7 +711,7 @@ async fn join(
     }
 }
 
-/// The leader shares out; everybody hears what is theirs. The inner `None`: join again.
+/// Sends SyncGroup and returns the assigned partitions. `Some(None)` means rejoin.
 async fn sync(
     client: &Client,
     connection: &Connection,
@@ -778,7 +778,7 @@ async fn leave(
     Some(())
 }
 
-/// Looks at every key in the end, with no fault left.
+/// Checks every key's committed offset after fault injection has ended.
 pub(crate) async fn check(client: &Client, ledger: &Ledger) -> Result<(), String> {
     let keys: Vec<Key> = ledger.0.lock().keys.keys().cloned().collect();
     let connection = client.connect().await;

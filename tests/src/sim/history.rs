@@ -1,7 +1,7 @@
-//! What clients and volume saw, and the rules that are judged while it happens.
+//! The events that clients and the volume observed, and the invariants checked during the run.
 //!
-//! A record is known by who sent it, where to, and with which sequence number; its payload says
-//! so. An offset that was acknowledged or read once holds that record for ever.
+//! A record's payload identifies it by producer session, partition and sequence number. An offset
+//! that was acknowledged or read once must hold the same record for ever.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,9 +16,9 @@ use super::plan::{Mode, Plan};
 /// A partition: topic id and number.
 pub(crate) type Place = (Uuid, i32);
 
-/// Keys of a partition.
+/// Distinct record keys per partition.
 const KEYS: u64 = 7;
-/// Violations kept; the first one decides, the others help.
+/// Maximum violations kept. The first one fails the run, and the others help with debugging.
 const VIOLATIONS_MAX: usize = 20;
 
 /// One record, by its payload.
@@ -26,14 +26,13 @@ const VIOLATIONS_MAX: usize = 20;
 pub(crate) struct RecordId {
     /// Session of a producer; unique in the run.
     pub(crate) session: u32,
-    /// Where it was sent.
+    /// The partition that it was sent to.
     pub(crate) place: Place,
-    /// Sequence number.
     pub(crate) sequence: i32,
 }
 
 impl RecordId {
-    /// The payload, with `filler` bytes behind it.
+    /// The payload, padded with `filler` bytes.
     pub(crate) fn payload(self, filler: usize) -> Bytes {
         let mut bytes = BytesMut::with_capacity(28 + filler);
         bytes.put_u32(self.session);
@@ -67,9 +66,7 @@ impl RecordId {
 /// A batch: its first record and how many there are.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct BatchId {
-    /// The first record.
     pub(crate) first: RecordId,
-    /// Records.
     pub(crate) count: i32,
 }
 
@@ -86,35 +83,34 @@ impl BatchId {
 /// An acknowledgement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Ack {
-    /// Base offset in the answer.
+    /// Base offset in the response.
     pub(crate) offset: i64,
-    /// The instance that answered.
+    /// The instance that responded.
     pub(crate) server: u64,
 }
 
 /// What is known of a topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TopicFate {
-    /// Its name.
     pub(crate) name: String,
-    /// How many partitions were asked for.
+    /// The partition count that it was created with.
     pub(crate) partitions: usize,
     /// A deletion was sent.
     pub(crate) delete_sent: bool,
-    /// A deletion was answered with success.
+    /// A deletion was acknowledged.
     pub(crate) deleted: bool,
 }
 
-/// An instance's place in the order of owners.
+/// The events of one instance that the claim-order check needs.
 #[derive(Debug, Default)]
 struct Ownership {
     /// Instance number on the volume, once up.
     instance: Option<u64>,
-    /// Ends of the logs when it came up.
+    /// Log end offsets at startup.
     ends: BTreeMap<Place, i64>,
     /// Shard of each partition.
     shards: BTreeMap<Place, u32>,
-    /// Looks at a shard's claim: shard, event, instance that was found.
+    /// Reads of a shard's claim: shard, event, and the instance found in it.
     checks: Vec<(u32, u64, u64)>,
     /// First submission of each batch here.
     submitted: BTreeMap<BatchId, u64>,
@@ -133,11 +129,11 @@ struct Inner {
     forgotten: BTreeMap<BatchId, Ack>,
     seen: BTreeMap<Place, BTreeMap<i64, RecordId>>,
     shown_end: BTreeMap<Place, i64>,
-    /// Batches refused as out of order though everything before them was acknowledged.
+    /// Batches rejected as out of order although all earlier ones were acknowledged.
     refused: Vec<BatchId>,
     topics: BTreeMap<Uuid, TopicFate>,
     owners: BTreeMap<u64, Ownership>,
-    /// Who named itself owner of a shard: shard, event, server.
+    /// Claims of shards: shard, event, server.
     claims: Vec<(u32, u64, u64)>,
     areas: Owners,
 }
@@ -155,9 +151,9 @@ pub(crate) struct History {
     durable: bool,
     /// Whether the store checks the shard's claim on the volume after each sync.
     claimed: bool,
-    /// Whether records are deleted that are old, or too many.
+    /// Whether retention deletes records.
     trims: bool,
-    /// Whether of records of one key only the newest has to stay.
+    /// Whether topics are compacted.
     compacts: bool,
 }
 
@@ -174,7 +170,7 @@ impl History {
         }
     }
 
-    /// Something that must never happen happened.
+    /// Records a violated invariant.
     pub(crate) fn violation(&self, what: &str) {
         self.world.note(&format!("VIOLATION {what}"));
         let mut inner = self.inner.lock();
@@ -183,22 +179,22 @@ impl History {
         }
     }
 
-    /// What went wrong so far.
+    /// The violations so far.
     pub(crate) fn violations(&self) -> Vec<String> {
         self.inner.lock().violations.clone()
     }
 
-    /// Whether something went wrong.
+    /// Whether there is any violation.
     pub(crate) fn failed(&self) -> bool {
         !self.inner.lock().violations.is_empty()
     }
 
-    /// Grows while producers get somewhere.
+    /// A counter that increases while producers make progress.
     pub(crate) fn progress(&self) -> u64 {
         self.inner.lock().progress
     }
 
-    /// A producer id was handed out. A new session's number.
+    /// Records a new producer ID, and returns the number of its session.
     pub(crate) fn session(&self, producer_id: i64) -> u32 {
         let (fresh, session) = {
             let mut inner = self.inner.lock();
@@ -212,7 +208,7 @@ impl History {
         u32::try_from(session).unwrap_or(u32::MAX)
     }
 
-    /// A client got somewhere.
+    /// Records that a client made progress.
     pub(crate) fn moved(&self) {
         self.inner.lock().progress += 1;
     }
@@ -263,8 +259,8 @@ impl History {
         }
     }
 
-    /// The order of events in the log: a success whose group was not followed by a look at the
-    /// claim before another instance named itself owner.
+    /// Checks INV-S1: between a batch's submission and another instance's claim of the shard, the
+    /// acknowledging instance must have read the claim and found itself the owner.
     fn check_claim_order(&self, batch: BatchId, ack: Ack) {
         let late = {
             let inner = self.inner.lock();
@@ -313,7 +309,7 @@ impl History {
         owner.checks.push((shard, event, instance));
     }
 
-    /// An instance named itself owner of a shard.
+    /// An instance claimed a shard.
     pub(crate) fn claimed(&self, server: u64, shard: u32) {
         let mut inner = self.inner.lock();
         inner.events += 1;
@@ -326,12 +322,12 @@ impl History {
         self.inner.lock().areas.of(area)
     }
 
-    /// An instance did a step on a name of the volume.
+    /// An instance performed a file operation on `path`.
     pub(crate) fn step(&self, server: u64, path: &str) {
         self.inner.lock().areas.step(server, path);
     }
 
-    /// A rename took effect, done by `server`, or late.
+    /// A rename took effect. `server` is `None` for a delayed rename.
     pub(crate) fn renamed(&self, server: Option<u64>, from: &str, to: &str) {
         let wrong = self.inner.lock().areas.renamed(server, from, to);
         if let Some(wrong) = wrong {
@@ -355,14 +351,14 @@ impl History {
         }
     }
 
-    /// Everything before this batch was acknowledged, and it was refused as out of order.
+    /// A batch was rejected as out of order although all earlier ones were acknowledged.
     pub(crate) fn refused(&self, batch: BatchId) {
         let mut inner = self.inner.lock();
         inner.progress += 1;
         inner.refused.push(batch);
     }
 
-    /// A record was seen at an offset, in an answer or by a reader.
+    /// A record was acknowledged or fetched at an offset.
     pub(crate) fn seen(&self, place: Place, offset: i64, record: RecordId) {
         let other = {
             let mut inner = self.inner.lock();
@@ -380,7 +376,7 @@ impl History {
         }
     }
 
-    /// A high watermark that a reader was told.
+    /// Records a high watermark that was returned to a consumer.
     pub(crate) fn shown(&self, place: Place, end: i64) {
         let mut inner = self.inner.lock();
         let shown = inner.shown_end.entry(place).or_default();
@@ -437,24 +433,24 @@ impl History {
         self.inner.lock().acked.clone()
     }
 
-    /// Batches that were acknowledged before a promise was taken back.
+    /// Batches that were acknowledged before a power cut under `flush.policy=os`.
     pub(crate) fn forgotten(&self) -> BTreeMap<BatchId, Ack> {
         self.inner.lock().forgotten.clone()
     }
 
-    /// Batches refused though everything before them was acknowledged.
+    /// Batches rejected as out of order although all earlier ones were acknowledged.
     pub(crate) fn refusals(&self) -> Vec<BatchId> {
         self.inner.lock().refused.clone()
     }
 
-    /// What was seen of a partition, and the highest end that was shown.
+    /// The records seen in a partition, and the highest high watermark returned for it.
     pub(crate) fn known(&self, place: Place) -> (BTreeMap<i64, RecordId>, i64) {
         let inner = self.inner.lock();
         let seen = inner.seen.get(&place).cloned().unwrap_or_default();
         (seen, inner.shown_end.get(&place).copied().unwrap_or(0))
     }
 
-    /// Places of which something was seen.
+    /// Partitions for which a record or a high watermark was seen.
     pub(crate) fn places(&self) -> BTreeSet<Place> {
         let inner = self.inner.lock();
         inner
@@ -483,17 +479,17 @@ impl History {
         self.durable
     }
 
-    /// Whether of records of one key only the newest has to stay.
+    /// Whether topics are compacted.
     pub(crate) fn compacts(&self) -> bool {
         self.compacts
     }
 
-    /// Whether a log may have lost its beginning.
+    /// Whether retention may have advanced a log start offset.
     pub(crate) fn trims(&self) -> bool {
         self.trims
     }
 
-    /// The power was cut under `flush.policy=os`: nothing that was promised holds any more.
+    /// After a power cut under `flush.policy=os`, no earlier acknowledgement or read is binding.
     pub(crate) fn forget_promises(&self) {
         let mut inner = self.inner.lock();
         let acked = std::mem::take(&mut inner.acked);

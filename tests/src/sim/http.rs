@@ -1,4 +1,4 @@
-//! The admin surface of an instance: the router that production serves, asked without a socket.
+//! The admin API of an instance: the production router, called without a socket.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use serde_json::Value;
 use store_adapter::runtime::Env;
 use tower::ServiceExt;
 
-/// Longest answer that is read, bytes.
+/// Maximum size of a response body, in bytes.
 const ANSWER_MAX: usize = 1 << 20;
 
 /// Health is not simulated.
@@ -31,7 +31,7 @@ impl Views for Untold {
     }
 }
 
-/// What an instance serves.
+/// The admin router of an instance.
 pub(crate) fn router(env: &Env, running: &Running) -> Router {
     admin_api::router(Parts {
         views: Arc::new(Untold),
@@ -41,7 +41,7 @@ pub(crate) fn router(env: &Env, running: &Running) -> Router {
     })
 }
 
-/// Status and body of a GET; null where the body is no JSON.
+/// The status and body of a GET. The body is null if it is not JSON.
 pub(crate) async fn get(router: Router, path: &str) -> (u16, Value) {
     let request = Request::get(path).body(Body::empty());
     let response = match request {

@@ -1,4 +1,4 @@
-//! Broker instances on one volume: brought up as production does, killed, cut off.
+//! Starts broker instances on one volume as production does, kills them, and cuts the power.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,9 +41,9 @@ pub(crate) struct Cluster {
     pub(crate) plan: Plan,
     pub(crate) history: Arc<History>,
     pub(crate) net: Arc<Network>,
-    /// What groups were told.
+    /// Responses to group requests.
     pub(crate) ledger: Arc<Ledger>,
-    /// What became of transactions.
+    /// Outcomes of transactions.
     pub(crate) txns: Arc<TxnLedger>,
     pub(crate) volume: MemoryVolume,
     records: MemoryStore,
@@ -66,7 +66,7 @@ pub(crate) struct Instance {
     pub(crate) stop: CancellationToken,
 }
 
-/// As what a process comes up.
+/// The role in which a broker starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
     /// The one broker, which owns everything.
@@ -86,7 +86,7 @@ impl Role {
     }
 }
 
-/// A process that is coming up.
+/// A process that is starting.
 pub(crate) struct Booting {
     pub(crate) number: u64,
     pub(crate) node: NodeId,
@@ -96,7 +96,7 @@ pub(crate) struct Booting {
 }
 
 impl Instance {
-    /// What clients connect to.
+    /// The endpoint that clients connect to.
     pub(crate) fn server(&self) -> Server {
         Server {
             number: self.number,
@@ -128,7 +128,7 @@ impl Cluster {
         }
     }
 
-    /// Begins to bring a process up.
+    /// Starts a process without waiting for it.
     pub(crate) fn begin_boot(&self, role: Role, rates: DiskRates) -> Booting {
         let number = {
             let mut next = self.next.lock();
@@ -153,7 +153,7 @@ impl Cluster {
             volume: volume.clone(),
             host: Arc::new(host(number, role)),
             identity: self.identity.clone(),
-            // Not asked for: the store that starts on is made below.
+            // Unused, because the store is built below with its own index.
             index: Arc::new(MemoryIndex::new()),
             peers: Arc::new(OtherBroker {
                 own: role.broker(),
@@ -186,7 +186,7 @@ impl Cluster {
         let (done, outcome) = oneshot::channel();
         let task = Box::pin(async move {
             let outcome = boot.await.map_err(|error| error.to_string());
-            // Who brought it up may have given up.
+            // The caller may have stopped waiting.
             drop(done.send(outcome));
         });
         drop(env.runtime.spawn("boot", task));
@@ -203,7 +203,8 @@ impl Cluster {
         let (heartbeat_ms, timeout_ms) = match role {
             Role::Lone => (1_000, 2_000),
             Role::Member(_) => return None,
-            // Shorter than the patience of clients, which then hear from a resumed broker.
+            // Shorter than the clients' request timeout, so they get responses from a resumed
+            // broker.
             Role::Peer(_) => (200, 700),
         };
         let mut membership = Membership::new("simulated", Secret::new([7; 32]));
@@ -243,7 +244,7 @@ impl Cluster {
                 };
                 let index = match role {
                     Role::Lone => self.local_index(),
-                    // What moves away and comes back finds nothing.
+                    // A shard that moves away and back finds no local index.
                     Role::Member(_) | Role::Peer(_) => Arc::default(),
                 };
                 Arc::new(JournalStore::new(env.clone(), volume, index, config))
@@ -251,8 +252,8 @@ impl Cluster {
         }
     }
 
-    /// The index that a new process finds: the last one's, an older copy, one with wrong bytes, or
-    /// none. Beside an instance that lives, always none: it has it locked.
+    /// The index that a new process finds: the previous one, an older copy, a corrupt copy, or an
+    /// empty one. It is always empty while another instance is alive, because that holds the lock.
     fn local_index(&self) -> Arc<MemoryIndex> {
         let mut index = self.index.lock();
         let (last, older) = (index.0.clone(), index.1.clone());
@@ -271,7 +272,7 @@ impl Cluster {
         found
     }
 
-    /// Waits until a process is up; the reason when it is not: `None` when it was killed.
+    /// Waits until a process has started. The error is `None` if it was killed.
     pub(crate) async fn booted(&self, booting: Booting) -> Result<Instance, Option<String>> {
         let running = match booting.outcome.await {
             Ok(Ok(running)) => running,
@@ -291,7 +292,7 @@ impl Cluster {
             }
         }
         let instance = running.node.instance();
-        // That check follows a shard from the start of a process only.
+        // The claim-order check only works for shards that are owned from startup.
         if self.plan.trio.is_none() {
             self.history.up(booting.number, instance, logs);
         }
@@ -324,7 +325,7 @@ impl Cluster {
         for number in numbers {
             self.kill(number);
         }
-        // Clients take in what was answered before.
+        // Let clients process the responses that were already sent.
         env.clock.sleep(Duration::from_millis(50)).await;
         self.world.note("power cut");
         self.volume.power_cut(self.world.below(u64::MAX));
@@ -333,7 +334,7 @@ impl Cluster {
         }
     }
 
-    /// Lets the file server execute some of what it held back.
+    /// Lets the file server execute some of its delayed operations.
     pub(crate) fn run_late(&self) {
         while !self.volume.late().is_empty() && self.world.chance(60) {
             let late = self.volume.late();
@@ -351,7 +352,7 @@ impl Cluster {
 
 fn copy_index(from: &MemoryIndex, change: impl Fn(&mut Vec<u8>)) -> Arc<MemoryIndex> {
     let copy = MemoryIndex::new();
-    // An index in memory answers.
+    // An in-memory index cannot fail.
     let entries = from.scan(b"").unwrap_or_default();
     let put = entries.into_iter().map(|(key, value)| {
         let mut value = value.to_vec();

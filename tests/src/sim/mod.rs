@@ -1,15 +1,14 @@
 //! The deterministic simulation: the real services over simulated time, volume and network.
 //!
-//! [`scenario::run`] plays one seed. Brokers come up as in production (`gateway::boot`) and are
-//! cut at the decoded request; everything outside them is simulated: time and tasks
-//! (`executor`), the disk (`disk`), the network (`net`), and, for half of the seeds, the log
-//! store (`store`). `history` judges what clients see while they see it, `check` the rest.
+//! [`scenario::run`] runs one seed. Brokers start as in production (`gateway::boot`) and receive
+//! requests already decoded. Everything outside them is simulated: time and tasks (`executor`), the
+//! disk (`disk`), the network (`net`), and, for some seeds, the log store (`store`). `history`
+//! validates responses during the run, and `check` validates the logs at the end.
 //!
-//! Some seeds have two brokers on one volume (`scenario::pair`): a third party writes the
-//! assignment and moves partitions, transactional ids and groups between them; what one broker
-//! asks of the other goes through `peers`, what it owes it through the marker queue on the volume.
-//! Seeds from [`scenario::TRIO_SEEDS`] on have three brokers with the real controller
-//! (`scenario::trio`).
+//! Some seeds run two brokers on one volume (`scenario::pair`). The simulation writes the
+//! assignment and moves partitions, transactional IDs and groups between them. Requests between the
+//! two go through `peers`, and markers through the marker queue on the volume. The seeds in
+//! [`scenario::TRIO_SEEDS`] run three brokers with the real controller (`scenario::trio`).
 
 mod admin;
 mod check;

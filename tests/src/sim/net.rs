@@ -1,6 +1,6 @@
-//! Connections cut at the decoded request: per connection a reader that orders requests one after
-//! the other and a writer that answers in that order, as the gateway's own do; requests and
-//! answers are delayed, and lost with their connection.
+//! Simulated connections that carry decoded requests. As in the gateway, each has a reader that
+//! starts requests in order and a writer that responds in that order. Requests and responses are
+//! delayed, and may be lost with their connection.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,17 +26,17 @@ use super::http;
 
 /// Requests that a connection holds before its client waits.
 const REQUESTS_MAX: usize = 64;
-/// Answers that wait in a connection.
+/// Maximum pending responses per connection.
 const ANSWERS_MAX: usize = 16;
 
-/// How often the network misbehaves.
+/// Fault rates of the network.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct NetRates {
-    /// Requests lost with their connection, in a thousand.
+    /// Requests lost with their connection, per thousand.
     pub(crate) lose_request: u64,
-    /// Answers lost with their connection, in a thousand.
+    /// Responses lost with their connection, per thousand.
     pub(crate) lose_answer: u64,
-    /// Longest delay of a request or an answer, microseconds.
+    /// Maximum delay of a request or response, in microseconds.
     pub(crate) delay_us: u64,
 }
 
@@ -45,39 +45,33 @@ pub(crate) struct NetRates {
 pub(crate) struct Server {
     /// Its number in the run.
     pub(crate) number: u64,
-    /// Its environment.
     pub(crate) env: Env,
-    /// Its services.
     pub(crate) broker: Arc<Broker>,
-    /// Its admin surface.
     pub(crate) admin: Router,
     /// Cancelled when it reads no further requests.
     pub(crate) stop: CancellationToken,
 }
 
-/// What one instance answers for at a time, where two brokers share the work.
+/// A partition, group or transactional ID, which one instance owns at a time.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Duty {
-    /// Leads a partition.
     Partition(Place),
-    /// Coordinates a group.
     Group(String),
-    /// Coordinates a transactional id.
     Txn(String),
 }
 
-/// Who can be reached.
+/// The reachable instances, and what each one owns.
 #[derive(Default)]
 struct Servers {
-    /// Every instance of two brokers; clients try one after the other.
+    /// The running instances, when there are several brokers.
     members: Vec<Server>,
-    /// Who took a duty over last; `None` while it is being moved.
+    /// The latest owner of each resource; `None` while it is being moved.
     duties: BTreeMap<Duty, Option<u64>>,
-    /// Among three brokers, a duty goes with the claim of its area.
+    /// With three brokers, a resource belongs to the instance that has claimed its area.
     areas: BTreeMap<Duty, String>,
     /// The newest instance.
     current: Option<Server>,
-    /// An older one that is not dead.
+    /// An older instance that is still alive.
     older: Option<Server>,
     calm: bool,
 }
@@ -97,7 +91,7 @@ impl std::fmt::Debug for Network {
     }
 }
 
-/// A request on its way.
+/// A request in flight.
 struct Sent {
     request: ApiRequest,
     version: i16,
@@ -117,7 +111,7 @@ pub(crate) struct Connection {
 pub(crate) struct Broken;
 
 impl Connection {
-    /// Sends a request; the answer comes, or the connection breaks.
+    /// Sends a request. The receiver yields the response, or fails if the connection breaks.
     pub(crate) async fn send(
         &self,
         request: ApiRequest,
@@ -148,7 +142,7 @@ impl Network {
         })
     }
 
-    /// Says which instance clients reach, and which older one they may reach too.
+    /// Sets the instance that clients reach, and an older one that they sometimes reach instead.
     pub(crate) fn route(&self, current: Option<Server>, older: Option<Server>) {
         let mut servers = self.servers.lock();
         servers.current = current;
@@ -157,12 +151,12 @@ impl Network {
         servers.areas.clear();
     }
 
-    /// Says which instances of two brokers clients reach.
+    /// Sets the instances that clients reach when there are several brokers.
     pub(crate) fn route_members(&self, members: Vec<Server>) {
         self.servers.lock().members = members;
     }
 
-    /// An instance of another broker than `own`.
+    /// An instance of a broker other than `own`.
     pub(crate) fn other_than(&self, own: BrokerId) -> Option<Server> {
         let servers = self.servers.lock();
         let mut others = servers.members.iter();
@@ -179,7 +173,7 @@ impl Network {
             .cloned()
     }
 
-    /// Says which area each duty goes with.
+    /// Sets the area of each resource, so that ownership follows the claims on the volume.
     pub(crate) fn follow_claims(&self, areas: BTreeMap<Duty, String>) {
         self.servers.lock().areas = areas;
     }
@@ -189,12 +183,12 @@ impl Network {
         !self.servers.lock().areas.is_empty()
     }
 
-    /// Who has a duty from now on; nobody that is known, while it is being moved.
+    /// Sets the owner of a resource; `None` while it is being moved.
     pub(crate) fn takes(&self, duty: Duty, server: Option<u64>) {
         self.servers.lock().duties.insert(duty, server);
     }
 
-    /// Whether nobody has taken a duty over from this instance.
+    /// Whether this instance's responses about a resource must be current.
     pub(crate) fn answers_for(&self, server: u64, duty: &Duty) -> bool {
         let servers = self.servers.lock();
         if let Some(area) = servers.areas.get(duty) {
@@ -210,7 +204,7 @@ impl Network {
         }
     }
 
-    /// The instance that has a duty, and from which nobody has taken it over.
+    /// The instance that currently owns a resource.
     pub(crate) fn holder(&self, duty: &Duty) -> Option<u64> {
         let servers = self.servers.lock();
         if let Some(area) = servers.areas.get(duty) {
@@ -222,8 +216,8 @@ impl Network {
         servers.duties.get(duty).copied().flatten()
     }
 
-    /// What an instance that can be reached says over HTTP, status and body; `None` where there is
-    /// no answer in time.
+    /// Sends a GET to an instance's admin API, and returns the status and body. `None` if the
+    /// instance is unreachable or times out.
     pub(crate) async fn http(&self, env: &Env, number: u64, path: &str) -> Option<(u16, Value)> {
         let server = {
             let servers = self.servers.lock();
@@ -233,7 +227,7 @@ impl Network {
         let (answer, wait) = oneshot::channel();
         let path = path.to_owned();
         let task = async move {
-            // Whoever asked may have lost patience.
+            // The caller may have timed out.
             drop(answer.send(http::get(server.admin, &path).await));
         };
         drop(server.env.runtime.spawn("http", Box::pin(task)));
@@ -249,12 +243,12 @@ impl Network {
         self.servers.lock().current.as_ref().map(|s| s.number)
     }
 
-    /// Loses nothing any more.
+    /// Stops losing requests and responses.
     pub(crate) fn calm(&self) {
         self.servers.lock().calm = true;
     }
 
-    /// Whether nothing is lost any more.
+    /// Whether fault injection has ended.
     pub(crate) fn is_calm(&self) -> bool {
         self.servers.lock().calm
     }
@@ -265,13 +259,13 @@ impl Network {
 
     pub(super) async fn delay(&self, env: &Env) {
         let us = self.world.below(self.rates.delay_us + 1);
-        // Half of them are not worth a timer.
+        // The shorter half of the delays is skipped to save timers.
         if us > self.rates.delay_us / 2 {
             env.clock.sleep(Duration::from_micros(us)).await;
         }
     }
 
-    /// Connects to an instance, if there is one; not to `left`, if there is another.
+    /// Connects to an instance, if any is reachable. Avoids `left` if there is another.
     pub(crate) async fn connect(
         self: &Arc<Self>,
         env: &Env,
@@ -310,10 +304,10 @@ impl Network {
     }
 }
 
-/// An answer of the first stage, and who waits for the second.
+/// A response that may not be ready yet, and the channel to its client.
 type Answer = (Staged<ApiResponse>, oneshot::Sender<ApiResponse>);
 
-/// Orders requests one after the other.
+/// Starts a connection's requests in order.
 async fn read(
     net: Arc<Network>,
     server: Server,
@@ -375,7 +369,7 @@ async fn read(
     }
 }
 
-/// Answers in the order of requests. What was ordered goes on when this ends.
+/// Sends responses in request order. Requests that have started continue after this returns.
 async fn write(net: Arc<Network>, env: Env, mut answers: mpsc::Receiver<Answer>, settled: Settled) {
     while let Some((staged, answer)) = answers.recv().await {
         let response = match staged {
@@ -394,7 +388,7 @@ async fn write(net: Arc<Network>, env: Env, mut answers: mpsc::Receiver<Answer>,
             net.world.note("connection broke before an answer");
             return;
         }
-        // A client that went away is not waiting.
+        // The client may have stopped waiting.
         answer.send(response).unwrap_or_default();
     }
 }

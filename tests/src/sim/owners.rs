@@ -1,5 +1,5 @@
-//! Who owns which area of the volume, by the names that are renamed: a stopped instance that wakes
-//! up changes nothing.
+//! Tracks the owner of each area from the renames on the volume, and checks that a paused instance
+//! replaces no file after it was taken over.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ const OWNERS: &str = "__cluster/owners/";
 struct Owner {
     epoch: OwnerEpoch,
     server: u64,
-    /// It has finished taking over: it does something else by now.
+    /// The takeover is complete, because the instance has moved on to other work.
     settled: bool,
 }
 
@@ -20,17 +20,17 @@ struct Owner {
 pub(crate) struct Owners(BTreeMap<String, Owner>);
 
 impl Owners {
-    /// The instance that last named itself the owner of an area.
+    /// The instance that last claimed an area.
     pub(crate) fn of(&self, area: &str) -> Option<u64> {
         self.0.get(area).map(|owner| owner.server)
     }
 
-    /// An instance did a step on `path`.
+    /// Records a file operation on `path`.
     pub(crate) fn step(&mut self, server: u64, path: &str) {
         let inside = path.strip_prefix(OWNERS);
         let inside = inside.and_then(|rest| rest.split('/').next());
         for (area, owner) in &mut self.0 {
-            // A shard is taken over beside other work of the same process.
+            // A shard's takeover runs concurrently with other work, so only its own files count.
             let its_own = match area.strip_prefix("shard-") {
                 Some(_) => path
                     .strip_prefix("__store/")
@@ -41,8 +41,8 @@ impl Owners {
         }
     }
 
-    /// A rename took effect, done by `server`, or late and done by nobody that lives. What is wrong
-    /// with it, if anything is.
+    /// Records a rename; `server` is `None` for a delayed one. Returns a violation if a fenced
+    /// owner replaced a file.
     pub(crate) fn renamed(&mut self, server: Option<u64>, from: &str, to: &str) -> Option<String> {
         let (area, ticket) = from.strip_prefix(OWNERS)?.split_once('/')?;
         let (epoch, _) = ticket.strip_prefix("t-")?.rsplit_once('-')?;

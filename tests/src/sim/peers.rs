@@ -1,5 +1,5 @@
-//! What one broker asks of the coordinator at another one, cut at the decoded question: delayed,
-//! and lost, as everything in a network.
+//! Decoded requests from one broker to the other's transaction coordinator. The simulated network
+//! delays and loses them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,10 +17,9 @@ use super::net::Network;
 /// How long a broker waits for another one.
 const PATIENCE: Duration = Duration::from_millis(500);
 
-/// The answer to a question.
 type Answer<T> = BoxFuture<'static, Result<T, TxnError>>;
 
-/// The other broker, as one of them reaches it.
+/// One broker's link to the other.
 #[derive(Debug)]
 pub(crate) struct OtherBroker {
     pub(crate) own: BrokerId,
@@ -49,7 +48,7 @@ impl OtherBroker {
                 let outcome = question(server.broker.txns().clone()).await;
                 net.delay(&server.env).await;
                 if !net.unlucky(net.rates.lose_answer) {
-                    // Who asked may have given up.
+                    // The caller may have timed out.
                     drop(reply.send(outcome));
                 }
             };

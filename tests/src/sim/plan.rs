@@ -1,4 +1,4 @@
-//! What a seed stands for: topology, rates, and the faults in order.
+//! The plan that a seed expands to: topology, fault rates, and the sequence of failures.
 
 use gateway::partition::{CompactionRules, RetentionRules};
 
@@ -16,90 +16,86 @@ pub(crate) enum Mode {
     Journal,
 }
 
-/// One act of the director.
+/// One action of the director on a single broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Act {
-    /// Everything works for a while, ms.
+    /// Lets this many milliseconds pass.
     Work(u64),
-    /// Kill at the step of that number, before it or behind it, and start again.
+    /// Kills the broker before or after a step, and restarts it.
     Kill {
         /// Steps from now.
         steps: u64,
-        /// Behind the step.
+        /// Kill after the step instead of before it.
         behind: bool,
     },
     /// Kill at a step, and cut the power before the next start.
     Cut {
         /// Steps from now.
         steps: u64,
-        /// Behind the step.
+        /// Kill after the step instead of before it.
         behind: bool,
     },
     /// A second instance takes over while the first is paused.
     TakeOver {
         /// Steps until the first is paused.
         steps: u64,
-        /// The second begins to come up before the first is paused.
+        /// The second instance starts before the first is paused.
         meanwhile: bool,
         /// How long the first stays paused once the second is up, ms.
         hold_ms: u64,
-        /// How long the first lives on, ms.
+        /// How long the first keeps running after it resumes, ms.
         linger_ms: u64,
     },
-    /// A clean stop, killed at a step of it or not, the power cut behind it or not.
+    /// A clean shutdown, optionally interrupted by a kill and followed by a power cut.
     Stop {
-        /// Steps until it is killed; 0: it is not.
+        /// Steps until the kill; 0 for no kill.
         steps: u64,
-        /// The power is cut behind it.
+        /// Whether a power cut follows.
         cut: bool,
     },
 }
 
-/// One act of the director of two brokers. Brokers are numbered 0 and 1.
+/// One action of the director on two brokers, numbered 0 and 1.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PairAct {
-    /// Everything works for a while, ms.
+    /// Lets this many milliseconds pass.
     Work(u64),
-    /// Some of what clients use goes to the other broker, which knows of it some ms before it
-    /// starts anew and takes it over.
+    /// Reassigns some areas to the other broker, which then restarts to take them over.
     Move {
         /// From the new assignment to the restart, ms.
         after_ms: u64,
-        /// The broker that gets something is killed at that step.
+        /// Each broker that gains an area is killed at this step.
         steps: u64,
     },
     /// A broker is killed at a step, and starts again.
     Kill {
-        /// Which.
         broker: usize,
         /// Steps from now.
         steps: u64,
-        /// Behind the step.
+        /// Kill after the step instead of before it.
         behind: bool,
-        /// Something moves while it is dead.
+        /// Whether areas are reassigned while the broker is down.
         moving: bool,
     },
     /// A broker is killed at a step, then the other; the power is cut.
     Cut {
-        /// Which.
         broker: usize,
         /// Steps from now.
         steps: u64,
     },
-    /// A broker is paused at a step, and everything that it has goes to the other.
+    /// A broker is paused at a step, and all its areas move to the other.
     Pause {
-        /// Which.
         broker: usize,
         /// Steps until it is paused.
         steps: u64,
         /// How long it stays paused once the other has taken over, ms.
         hold_ms: u64,
-        /// How long it lives on, ms.
+        /// How long it runs after resuming, before the next action, ms.
         linger_ms: u64,
     },
 }
 
-/// What a run is made of.
+/// The parameters of a run.
 #[derive(Debug, Clone)]
 #[allow(clippy::struct_excessive_bools, reason = "each is drawn by itself")]
 pub(crate) struct Plan {
@@ -109,7 +105,7 @@ pub(crate) struct Plan {
     pub(crate) shards: u32,
     /// Bytes of a journal file.
     pub(crate) segment_bytes: u64,
-    /// Partitions of each topic that lasts.
+    /// The partition count of each topic that is never deleted.
     pub(crate) topics: Vec<u32>,
     pub(crate) auto_partitions: u32,
     pub(crate) producers: u32,
@@ -118,15 +114,15 @@ pub(crate) struct Plan {
     /// Longest pause of a producer between two batches, ms.
     pub(crate) think_ms: u64,
     pub(crate) readers: u32,
-    /// Topics are created and deleted all the time, by that many clients.
+    /// Clients that continuously create and delete topics.
     pub(crate) churn: u32,
-    /// Producer ids are asked for all the time, by that many clients.
+    /// Clients that continuously request producer IDs.
     pub(crate) ids: u32,
     pub(crate) net: NetRates,
     pub(crate) disk: DiskRates,
     /// Listings and failed look-ups may be out of date.
     pub(crate) stale: bool,
-    /// Starts that are killed, in a hundred.
+    /// The percentage of startups that are killed.
     pub(crate) kill_starts: u64,
     /// The power is cut before the last start.
     pub(crate) last_cut: bool,
@@ -139,7 +135,7 @@ pub(crate) struct Plan {
     pub(crate) consumers: u32,
     /// Transactional ids.
     pub(crate) txn_ids: u32,
-    /// Clients of each, at once.
+    /// Concurrent clients per transactional ID.
     pub(crate) txn_clients: u32,
     /// Transactions of each client.
     pub(crate) txns: u32,
@@ -147,17 +143,17 @@ pub(crate) struct Plan {
     pub(crate) txn_partitions: u32,
     /// `transaction.timeout.ms`.
     pub(crate) txn_timeout_ms: i32,
-    /// Transactional ids have a past: their epochs are nearly used up.
+    /// Transactional IDs start with nearly exhausted producer epochs.
     pub(crate) late_epochs: bool,
-    /// What topics keep; `None`: everything.
+    /// Topic retention; `None` keeps everything.
     pub(crate) retention: Option<RetentionRules>,
     /// `log.retention.check.interval.ms`.
     pub(crate) retain_ms: u64,
-    /// How topics are compacted, but that of transactions; `None`: they are not.
+    /// Compaction of every topic except the transaction topic; `None` disables it.
     pub(crate) compaction: Option<CompactionRules>,
     /// `log.cleaner.backoff.ms`.
     pub(crate) clean_ms: u64,
-    /// What happens to two brokers; with one, nothing.
+    /// The actions for two brokers; empty otherwise.
     pub(crate) pair: Vec<PairAct>,
     /// `transaction.poll.interval.ms` of two brokers.
     pub(crate) poll_ms: u64,
@@ -279,7 +275,7 @@ impl Plan {
             committers: rng.u32(0..=2),
             members: [0, 0, 2, 3, 5][rng.usize(0..5)],
             consumers: if seed % 3 == 1 { 3 } else { 0 },
-            // A power cut without syncs may take one half of a transaction and leave the other.
+            // A power cut without fsync may lose only part of a transaction.
             txn_ids: match theme {
                 Theme::OsFlush => 0,
                 Theme::Twins => 3,
@@ -289,7 +285,7 @@ impl Plan {
             txns: rng.u32(3..=20) * if is(Theme::Twins) { 3 } else { 1 },
             txn_partitions: rng.u32(1..=3),
             txn_timeout_ms: [200, 1_000, 5_000][rng.usize(0..3)],
-            // Every kind of plan, one in four.
+            // One in four seeds of every theme.
             late_epochs: (seed / THEMES.len() as u64) % 4 == 1 && !is(Theme::OsFlush),
             retention: (!is(Theme::OsFlush) && rng.u8(0..3) == 0).then(|| retention(&mut rng)),
             retain_ms: [20, 100, 500][rng.usize(0..3)],
@@ -302,7 +298,7 @@ impl Plan {
         if is(Theme::Pair) {
             return plan.of_pair(&mut rng);
         }
-        // Drawn apart, so that all else of a seed is what it is without.
+        // A separate generator, so that compaction does not change the rest of a seed's plan.
         let mut rng = fastrand::Rng::with_seed(seed ^ 0x0c1e_a2ed);
         let compacted = !is(Theme::OsFlush) && rng.bool();
         Self {
@@ -348,7 +344,7 @@ fn compaction(rng: &mut fastrand::Rng) -> CompactionRules {
     CompactionRules {
         min_dirty_ratio: [0, 300_000][rng.usize(0..2)],
         min_lag_ms: [0, 0, 50][rng.usize(0..3)],
-        // What is written is closed for it.
+        // Forces recent records to be rolled and compacted.
         max_lag_ms: [50, 300][rng.usize(0..2)],
         delete_retention_ms: 0,
     }
@@ -416,7 +412,7 @@ fn act(kind: u8, rng: &mut fastrand::Rng) -> Act {
             cut: rng.bool(),
         },
         5 => Act::Stop {
-            // Within the snapshots that a clean stop writes.
+            // Lands while the clean shutdown writes its snapshots.
             steps: rng.u64(20..=120),
             cut: true,
         },

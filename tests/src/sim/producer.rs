@@ -17,7 +17,7 @@ use crate::raw::ops::topic_name;
 
 /// `max.in.flight.requests.per.connection`.
 const IN_FLIGHT_MAX: usize = 5;
-/// Batches that a producer has made and that are not acknowledged.
+/// Maximum unacknowledged batches per producer.
 const PENDING_MAX: usize = 8;
 
 struct Pending {
@@ -27,15 +27,14 @@ struct Pending {
     tried: bool,
 }
 
-/// What an answer means for its batch.
+/// What a response means for its batch.
 enum Verdict {
     Acked,
     Retry {
         elsewhere: bool,
     },
-    /// The producer id is of no use any more.
+    /// The producer needs a new producer ID.
     NewSession,
-    /// The topic is gone.
     Gone,
 }
 
@@ -43,9 +42,9 @@ enum Verdict {
 pub(crate) struct Producer {
     pub(crate) client: Client,
     pub(crate) targets: Vec<Target>,
-    /// Batches to be made.
+    /// The number of batches to produce.
     pub(crate) total: u32,
-    /// Retries are sent one at a time, as Java's producer does; otherwise all at once.
+    /// Whether retries are sent one at a time, as Java's producer does, or pipelined.
     pub(crate) cautious: bool,
     /// Longest pause between two batches, ms.
     pub(crate) think_ms: u64,
@@ -61,7 +60,7 @@ struct Session {
 }
 
 impl Producer {
-    /// Produces until every batch is acknowledged, or given up with its session or topic.
+    /// Produces until every batch is acknowledged, or abandoned with its session or topic.
     pub(crate) async fn run(self) {
         let mut left = self.total;
         while left > 0 {
@@ -79,7 +78,7 @@ impl Producer {
         }
     }
 
-    /// Works through one session; how many batches are still to be made.
+    /// Runs one session. Returns the number of batches still to be created.
     async fn produce(&self, session: &mut Session, mut left: u32) -> u32 {
         loop {
             let world = &self.client.world;
@@ -130,7 +129,7 @@ impl Producer {
         }
     }
 
-    /// Everything that is not acknowledged goes again, in order.
+    /// Reconnects, so that all unacknowledged batches are resent in order.
     async fn reconnect(&self, session: &mut Session) {
         session.flights.clear();
         for pending in &mut session.pending {
@@ -180,7 +179,7 @@ impl Producer {
         });
     }
 
-    /// Sends what may be sent.
+    /// Sends pending batches up to the in-flight limit.
     async fn send(&self, session: &mut Session) -> Result<(), Broken> {
         while session.flights.len() < IN_FLIGHT_MAX {
             let Some(index) = self.next_to_send(session) else {
@@ -220,7 +219,7 @@ impl Producer {
                 .find(|p| p.batch.first.place == place);
             let is_first = first.is_some_and(|first| first.batch == pending.batch);
             if self.cautious && pending.tried && !is_first {
-                // Java: a retry waits until everything before it is answered.
+                // As in Java's producer, a retry waits until all earlier batches are acknowledged.
                 blocked.push(place);
                 continue;
             }

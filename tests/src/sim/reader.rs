@@ -1,4 +1,4 @@
-//! A reader: Fetch with a session and long polls; reads again from the start now and then.
+//! A consumer that uses fetch sessions and long polls, and sometimes rewinds to offset 0.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +25,7 @@ pub(crate) struct Reader {
 struct Session {
     id: i32,
     epoch: i32,
-    /// Offsets that the broker knows.
+    /// The fetch offsets that the broker's session already has.
     told: BTreeMap<Place, i64>,
 }
 
@@ -45,7 +45,7 @@ impl Reader {
         }
     }
 
-    /// Reads until the connection breaks or is left.
+    /// Fetches until the connection breaks or the client drops it.
     async fn follow(&self, connection: &Connection, offsets: &mut BTreeMap<Place, i64>) {
         let mut session = Session::default();
         loop {
@@ -88,7 +88,7 @@ impl Reader {
         }
     }
 
-    /// Takes an answer in; whether to go on with this connection.
+    /// Handles a Fetch response. Returns whether to keep the connection.
     async fn take(
         &self,
         connection: &Connection,
@@ -132,7 +132,7 @@ impl Reader {
         !trouble
     }
 
-    /// What came next is gone: goes on where the log begins, which is behind it.
+    /// Handles OFFSET_OUT_OF_RANGE by skipping to the log start offset, which must be higher.
     async fn catch_up(&self, connection: &Connection, place: Place, offset: &mut i64) {
         let newest = || self.client.net.current() == Some(connection.server);
         let trusted = newest();
@@ -162,7 +162,7 @@ impl Reader {
         ));
     }
 
-    /// Checks one partition's records; the next offset.
+    /// Checks one partition's records, and returns the next fetch offset.
     fn records(
         &self,
         place: Place,
@@ -178,7 +178,7 @@ impl Reader {
                 history.seen(place, offset, record);
             }
         }
-        // An older instance may be behind a reader; then it has nothing to show.
+        // A replaced instance may lag behind the consumer, and then returns no batches.
         if !batches.is_empty() && next > reply.high_watermark {
             return Err(format!("{place:?}: read beyond the high watermark"));
         }
@@ -187,8 +187,8 @@ impl Reader {
     }
 }
 
-/// Whether batches follow one another from the one that holds `offset` on, or that comes next where
-/// compaction leaves gaps; the offset behind them.
+/// Checks that the batches are contiguous, starting with the one that holds `offset`. With `gaps`,
+/// compaction may have removed some. Returns the offset after the last batch.
 pub(crate) fn contiguous(offset: i64, batches: &[ReadBatch], gaps: bool) -> Result<i64, String> {
     let mut next = offset;
     for (index, batch) in batches.iter().enumerate() {

@@ -1,5 +1,5 @@
-//! From a seed to a verdict: brings brokers and clients up, plays the plan's acts, waits until
-//! everything is quiet, and checks.
+//! Runs one seed: starts brokers and clients, performs the plan's actions, waits for the clients to
+//! finish, and checks the result.
 
 use std::fmt;
 use std::future::Future;
@@ -29,27 +29,27 @@ mod trio;
 
 /// The seeds that run three brokers.
 pub const TRIO_SEEDS: Range<u64> = 1_000_000..2_000_000;
-/// Scheduling steps of one run.
+/// Maximum scheduling steps per run.
 const STEPS_MAX: u64 = 5_000_000;
-/// Starts in a row that may fail.
+/// Maximum consecutive failed startups.
 const STARTS_MAX: u32 = 30;
-/// Starts in a row after which the disk is left alone.
+/// Consecutive failed startups after which disk faults are turned off.
 const TROUBLED_STARTS_MAX: u32 = 5;
-/// How long clients may get nowhere before an operator restarts the broker.
+/// How long clients may make no progress before an operator restarts the broker.
 const QUIET: Duration = Duration::from_secs(10);
 
-/// What became of a run.
+/// The result of a run.
 #[derive(Debug, Clone)]
 pub struct Report {
     /// The seed.
     pub seed: u64,
-    /// What the seed stands for.
+    /// The plan of the seed, as text.
     pub plan: String,
-    /// Rules that were broken; none in a good run.
+    /// Violated invariants; empty if the run passed.
     pub violations: Vec<String>,
     /// Every event, in order.
     pub log: Vec<String>,
-    /// What was done, in numbers.
+    /// Counts of the operations.
     pub summary: String,
 }
 
@@ -162,7 +162,7 @@ impl Director {
         }
     }
 
-    /// Brings a process up, again and again if need be, and shows clients the way to it.
+    /// Starts a standalone broker, retrying if necessary, and routes clients to it.
     async fn start(&self) -> Result<Instance, String> {
         let rates = self.cluster.plan.disk;
         let up = self.start_beside(Role::Lone, rates, None).await?;
@@ -170,7 +170,7 @@ impl Director {
         Ok(up)
     }
 
-    /// The same on a volume that nothing is on, or nothing but ids with a past.
+    /// The first start, on an empty volume. Adds IDs with nearly exhausted epochs if planned.
     async fn first_start(&self) -> Result<Instance, String> {
         let up = self.start().await?;
         if !self.cluster.plan.late_epochs || self.cluster.plan.txn_ids == 0 {
@@ -183,7 +183,7 @@ impl Director {
         self.start().await
     }
 
-    /// Brings a process up, which pauses `victim` when it has claimed an area, both in one.
+    /// Starts a broker, with retries. `victim` is a disk to pause when the broker claims that area.
     async fn start_beside(
         &self,
         role: Role,
@@ -226,7 +226,7 @@ impl Director {
         Err(format!("the broker does not come up: {why:?}"))
     }
 
-    /// Creates the topics that last; that of transactions is not among them.
+    /// Creates the topics that are never deleted, except for the transaction topic.
     async fn lasting_topics(&self) -> Result<Vec<Target>, String> {
         let mut targets = Vec::new();
         for (index, partitions) in self.cluster.plan.topics.iter().enumerate() {
@@ -240,7 +240,7 @@ impl Director {
         let client = self.client(self.clients);
         for _ in 0..200 {
             let connection = client.connect().await;
-            // Metadata tells whether it worked.
+            // The Metadata response shows whether the topic was created.
             let _code = admin::create(&client, &connection, &name).await;
             let listed = client.metadata(&connection, Some(&name), false).await;
             let found = listed.and_then(|topics| topics.into_iter().find(|t| t.error_code == 0));
@@ -257,7 +257,7 @@ impl Director {
         Err(format!("topic {name} can't be created"))
     }
 
-    /// The topic of transactions with its clients and reader, if the plan has any.
+    /// Creates the transaction topic and starts its producers and consumer, if the plan has any.
     async fn start_transactions(&self) -> Result<Option<Target>, String> {
         let plan = &self.cluster.plan;
         if plan.txn_ids == 0 {
@@ -289,7 +289,7 @@ impl Director {
         Ok(Some(on))
     }
 
-    /// Runs a client whose end is waited for.
+    /// Spawns a client that must finish before the run ends.
     fn works(&self, name: &str, client: impl Future<Output = ()> + Send + 'static) {
         self.working.fetch_add(1, Ordering::Relaxed);
         let working = self.working.clone();
@@ -360,7 +360,7 @@ impl Director {
         }
     }
 
-    /// Without faults every member gets somewhere.
+    /// Checks that every group member makes progress once faults have ended.
     async fn members_are_well(&self) -> Result<(), String> {
         let before = self.cluster.ledger.stable();
         for _ in 0..400 {
@@ -415,7 +415,7 @@ impl Director {
         }
     }
 
-    /// Waits for a trap, or a while.
+    /// Waits until a trap fires, or for `ms` at most.
     async fn sprung(&self, trap: tokio::sync::oneshot::Receiver<()>, ms: u64) {
         tokio::select! {
             biased;
@@ -469,7 +469,7 @@ impl Director {
         Ok(second)
     }
 
-    /// A clean stop: requests drain, then everything is given up; killed after `steps` of that.
+    /// A clean shutdown: drains requests, then stops. A nonzero `steps` kills it at that step.
     async fn stop(&self, up: &Instance, steps: u64) {
         self.cluster.net.route(None, None);
         up.stop.cancel();
@@ -515,8 +515,8 @@ impl Director {
             let stuck = now.saturating_sub(since) > QUIET;
             let long = now.saturating_sub(began) > 10 * QUIET;
             if !self.cluster.history.durable() && (stuck || long) {
-                // Without syncs a power cut may take what was acknowledged: a producer whose past
-                // is gone gets 45 for ever, and nothing is promised.
+                // Without fsync, a power cut may lose acknowledged batches. Their producer may then
+                // get OUT_OF_ORDER_SEQUENCE_NUMBER (45) for ever, which is allowed.
                 break;
             }
             if stuck {

@@ -22,9 +22,9 @@ pub(crate) enum Who {
 pub(crate) enum Move {
     /// Lets this many milliseconds pass.
     Work(u64),
-    /// Sets a trap, and goes on without waiting for it.
+    /// Sets a trap without waiting for it.
     Arm(Who, Spot, Trap),
-    /// Waits until the trap has sprung.
+    /// Waits until the trap fires.
     Sprung,
     Pause(Who),
     /// Hands a broker's work over and stops it, as SIGTERM does.
@@ -43,12 +43,12 @@ pub(crate) enum Move {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Script {
     pub(crate) moves: Vec<Move>,
-    /// Whether a trap that never springs fails the run.
+    /// Whether a trap that never fires fails the run.
     pub(crate) is_exact: bool,
-    /// Whether the brokers begin together on an empty volume, and not beside a lone one.
+    /// Whether all brokers start together on an empty volume, instead of one starting first.
     pub(crate) start_together: bool,
     pub(crate) lose_hints: bool,
-    /// The longest delay of a coordinator's approval, in milliseconds.
+    /// Maximum delay of a coordinator's response to a verify or add request, in milliseconds.
     pub(crate) approval_delay_ms: u64,
 }
 
@@ -64,7 +64,7 @@ impl Script {
     }
 }
 
-/// A failure, some time, and perhaps the recovery.
+/// A failure, a wait, and perhaps the recovery.
 fn trouble(rng: &mut fastrand::Rng) -> Vec<Move> {
     let who = [Who::Any, Who::Controller, Who::Follower][rng.usize(0..3)];
     let trap = [Trap::KillBefore, Trap::KillBehind, Trap::Pause, Trap::Pause][rng.usize(0..4)];

@@ -1,6 +1,5 @@
-//! The in-memory log store with the timing of a real one: groups wait, commit in rounds, and now
-//! and then nobody learns whether they did. What is read is told later: the log may be another by
-//! then.
+//! The in-memory log store with realistic timing. Writes queue up for a group commit, whose outcome
+//! is sometimes unknown. Read results are delayed, so the log may have changed when they arrive.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,9 +19,9 @@ use uuid::Uuid;
 
 use super::disk::Disk;
 
-/// Groups of one round.
+/// Maximum jobs per group commit.
 const ROUND_MAX: usize = 64;
-/// How late the answer of a read may come, µs.
+/// Maximum delay of a read result, in microseconds.
 const READ_US_MAX: u64 = 20_000;
 
 enum Job {
@@ -34,7 +33,7 @@ enum Job {
     ),
 }
 
-/// A handle with its own queue; its groups end with the process.
+/// A store handle with its own write queue, which is lost when the process is killed.
 pub(crate) struct SlowStore {
     env: Env,
     inner: Arc<MemoryStore>,
@@ -72,7 +71,7 @@ impl SlowStore {
         }
     }
 
-    /// An answer that was found now and comes later.
+    /// Computes a result now, and returns it after a random delay.
     fn late<'a, T: Send + 'a>(&'a self, answer: StoreFuture<'a, T>) -> StoreFuture<'a, T> {
         Box::pin(async move {
             let answer = answer.await;
@@ -85,7 +84,7 @@ impl SlowStore {
     fn push(&self, job: Job) {
         let mut queued = self.queued.lock();
         *queued += 1;
-        // A writer that is gone drops the sender inside: the outcome is then uncertain.
+        // If the writer is gone, the job's reply channel is dropped, and the outcome is uncertain.
         self.jobs.send((*queued, job)).unwrap_or_default();
     }
 }
@@ -94,7 +93,7 @@ struct Writer {
     inner: Arc<MemoryStore>,
     disk: Arc<Disk>,
     queued: Arc<Mutex<u64>>,
-    /// Up to which job those of a log fail, because one before them did.
+    /// For each log, the last job that must fail because an earlier one did.
     failed: BTreeMap<LogId, u64>,
 }
 

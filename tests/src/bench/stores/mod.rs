@@ -1,4 +1,4 @@
-//! The stores on PostgreSQL and MinIO: beside plain requests (`ratios`), and under a broker.
+//! Measures the PostgreSQL and S3 stores against plain requests (`ratios`), and under a broker.
 
 #![allow(clippy::cast_precision_loss, reason = "reported to three digits")]
 
@@ -23,7 +23,7 @@ use crate::flights::wall::pause;
 use crate::gatewayproc::{self, Gateway, GatewayOptions};
 use crate::loadgen;
 
-/// What one run writes and reads.
+/// Bytes that one run writes and reads.
 const DATA_BYTES: u64 = 256 << 20;
 const REQUESTS: &str = "fencepost_store_requests_total";
 
@@ -54,7 +54,7 @@ pub(super) fn measure(args: &Args, only: Option<&str>, no_broker: bool) -> Resul
     table.finish(dir.path())
 }
 
-/// With the defaults, but without TLS.
+/// The store URL with default settings, but without TLS.
 fn url(server: &Arc<Server>, name: &str) -> String {
     match server.product {
         Product::Postgres => server.url(name) + "&sslmode=disable",

@@ -1,4 +1,4 @@
-//! A store in this process and plain requests, in turn, with one request in flight.
+//! Alternates between an in-process store and plain requests, with one request in flight.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::servers::store_at;
 use crate::wallclock::now;
 
 const BATCH_BYTES: u32 = 64 << 10;
-/// Of a write, and of a read.
+/// Batches per write, and per read.
 const WRITE_BATCHES: u32 = 128;
 const READ_BATCHES: u32 = 16;
 const WRITES: u64 = DATA_BYTES / (BATCH_BYTES * WRITE_BATCHES) as u64;
@@ -92,7 +92,7 @@ impl Bench<'_> {
         url.replace("?endpoint", "?interval_ms=0&endpoint")
     }
 
-    /// Of PostgreSQL its WAL and its tables, and of S3 all PUTs.
+    /// Bytes written so far: WAL and tables for PostgreSQL, all PUTs for S3.
     fn written(&self, store: &dyn LogStore) -> Result<f64> {
         if self.server.product == Product::Minio {
             return Ok(store.requests().context("no requests")?.totals()["put"].bytes as f64);
@@ -123,7 +123,7 @@ impl Bench<'_> {
         });
         let own = own.await?;
         self.note_rates(&format!("append to {logs} logs"), (own, raw));
-        // Until the S3 store has packed everything.
+        // Wait until the S3 store has finished its background writes.
         let mut written = 0.0;
         while std::mem::replace(&mut written, self.written(&*store)?) + 1e6 < written {
             tokio::time::sleep(Duration::from_secs(3)).await;
@@ -190,7 +190,7 @@ pub(super) async fn measure(server: &Arc<Server>, runs: usize) -> Result<Vec<(St
     };
     for run in 0..=runs {
         bench.throughput(16).await?;
-        // Each log then has so little of a round that the S3 store packs it.
+        // Each log's share of a group commit is then so small that the S3 store rewrites it later.
         if server.product == Product::Minio {
             bench.throughput(64).await?;
         }

@@ -31,14 +31,14 @@ const UNRELEASED_INSTANCE_ID: i16 = 111;
 
 #[derive(Debug, Default)]
 pub(super) struct Belief {
-    /// Its partitions, each with the epoch at which it got it.
+    /// The member's partitions, each with the epoch at which it was assigned.
     owned: BTreeMap<i32, i32>,
-    /// Another member got one of them.
+    /// Another member was later assigned one of them.
     is_replaced: bool,
 }
 
 impl Ledger {
-    /// Whether the members have every partition once.
+    /// Whether every partition is owned by exactly one member.
     pub(crate) fn consumers_share(&self, partitions: u32) -> bool {
         let inner = self.0.lock();
         let all = inner
@@ -82,16 +82,17 @@ struct Consumer {
     share: Share,
     member: Membership,
     owned: Vec<i32>,
-    /// Those of its partitions whose offset it has fetched.
+    /// The owned partitions whose committed offset it has fetched.
     begun: Vec<i32>,
     lives: u32,
     /// A response or the broker was lost, so the next request repeats everything.
     is_unsure: bool,
-    /// A request that it gave up on may still arrive, and say that it has no partitions.
+    /// A request that timed out may still arrive, and report that the member has no partitions.
     has_stray_request: bool,
 }
 
-/// A member, for ever: joins, works, pauses for too long, leaves, comes back. Number 0 is static.
+/// Runs a member for ever: it joins, commits, exceeds its session timeout, leaves and rejoins.
+/// Member 0 is static.
 pub(crate) async fn member(share: Share) {
     let client = share.client.clone();
     let mut consumer = Consumer {
@@ -145,7 +146,7 @@ impl Consumer {
         self.owned = partitions;
     }
 
-    /// `None` when the connection is of no more use.
+    /// Sends one heartbeat and perhaps commits or leaves; `None` when the client must reconnect.
     async fn round(&mut self, connection: &Connection) -> Option<()> {
         let Share {
             client,
@@ -186,7 +187,7 @@ impl Consumer {
         }
         let is_stormy = !client.net.is_calm();
         if is_stormy && client.world.chance(3) {
-            // Longer than its session.
+            // May exceed the session timeout.
             client.pause(300, 900).await;
         }
         if !self.owned.is_empty() && client.world.chance(50) {

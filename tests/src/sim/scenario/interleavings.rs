@@ -1,6 +1,6 @@
-//! Races between brokers, each provoked at its exact step. The simulation's checkers judge the
-//! outcome: nothing is lost, repeated or left open, and no epoch has two owners. Races that need a
-//! particular request are in the wire tests (`brokers::races`).
+//! Races between brokers, each provoked at its exact step. The simulation checks that nothing is
+//! lost, duplicated or left open, and that no epoch has two owners. Races that need a particular
+//! request are in the wire tests (`brokers::races`).
 
 use gateway::partition::CompactionRules;
 use store_adapter::volume::memory::StepOp::{List, Read, Remove, Rename, SyncData};
@@ -79,7 +79,7 @@ fn a_broker_that_misses_the_middle_assignment_reloads() {
         TAKEOVER,
         Resume,
     ];
-    // The last one that could take the areas is the one that had them.
+    // The only broker left to take the areas is their original owner.
     let back = [Work(500), Drain(Follower), Work(500), Heal];
     let rejoin = [Work(7_000), Deafen(Same, false)];
     let log = hold_with(&[&away[..], &rejoin, &back].concat(), |plan, _| {

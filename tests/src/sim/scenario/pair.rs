@@ -1,7 +1,7 @@
-//! Two brokers on one volume. The assignment says who has which partition, transaction slot and
-//! group slot; a third party, the controller of the simulation, writes it and moves things at any
-//! moment. A broker takes over what it has when it starts; from what it lost it learns by its
-//! heartbeat, or when the volume refuses it.
+//! Two brokers on one volume. The simulation acts as the controller: it writes the assignment of
+//! partitions, transaction slots and group slots, and changes it at any moment. A broker takes over
+//! its areas at startup. It learns of a lost area from its heartbeat, or when it is fenced on the
+//! volume.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,12 +27,12 @@ use super::super::plan::PairAct;
 use super::super::txns;
 use super::{Director, QUIET};
 
-/// The broker that is the controller: none of the two.
+/// The ID of the simulated controller, which is neither of the two brokers.
 const CONTROLLER: BrokerId = BrokerId(2);
-/// How often it is asked whether everything is decided: 100 ms apart.
+/// Maximum polls, 100 ms apart, until all transactions are complete.
 const TRIES: u32 = 1_200;
 
-/// The two brokers, as far as they are up.
+/// The two brokers; `None` for one that is down.
 struct Pair {
     up: [Option<Instance>; 2],
     on: Target,
@@ -40,7 +40,7 @@ struct Pair {
     shards: Vec<ShardId>,
 }
 
-/// What the assignment gives to brokers, and clients use.
+/// An area that clients use and the assignment can move.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Thing {
     /// A shard, with the partition that is in it.
@@ -62,7 +62,7 @@ fn slot(file: &mut AssignmentFile, thing: Thing) -> Option<&mut SlotEntry> {
     slots.get_mut(usize::try_from(number).ok()?)
 }
 
-/// Lists both brokers; the lone one of the beginning has listed itself.
+/// Adds broker 1 to the assignment. The initial standalone broker has listed broker 0.
 fn list_both(file: &mut AssignmentFile) {
     let known = file.brokers.first().cloned();
     if let ([_], Some(known)) = (&file.brokers[..], known) {
@@ -75,7 +75,7 @@ fn list_both(file: &mut AssignmentFile) {
 
 impl Director {
     pub(super) async fn direct_pair(&self) -> Result<(), String> {
-        // A lone broker makes the volume and the topic, and is gone.
+        // A standalone broker creates the volume and the topic, and is then killed.
         let lone = self.first_start().await?;
         let transactions = self.start_transactions().await?;
         let on = transactions.clone().ok_or("no transactions")?;
@@ -111,7 +111,6 @@ impl Director {
         self.verify(transactions).await
     }
 
-    /// Everything that can be moved.
     fn things(&self, on: &Target) -> Vec<Thing> {
         let shards = (0..on.partitions.unsigned_abs()).map(Thing::Shard);
         let slot = |name: String| fnv1a32(name.as_bytes()) % 50;
@@ -123,8 +122,8 @@ impl Director {
         things
     }
 
-    /// Writes the next assignment, as a controller does. `choose` names the broker that gets a
-    /// thing, from the one that has it; `None`: it stays. Who got something.
+    /// Writes the next assignment, as a controller does. `choose` maps an area's current broker to
+    /// its new one, or to `None` to keep it. Returns which brokers gained an area.
     async fn assign(
         &self,
         pair: &Pair,
@@ -167,7 +166,7 @@ impl Director {
         Ok(got)
     }
 
-    /// What goes with a thing: the partition of a shard, and who is trusted.
+    /// Moves a shard's partitions with it, and marks the area's resources as having no owner yet.
     fn moves(&self, file: &mut AssignmentFile, pair: &Pair, thing: Thing) {
         let net = &self.cluster.net;
         let owner = slot(file, thing).map(|entry| entry.broker);
@@ -212,7 +211,7 @@ impl Director {
         self.ids().chain(committed).chain(shared).chain(consumers)
     }
 
-    /// Brings a broker up on what it is assigned.
+    /// Starts a broker with its assigned areas.
     async fn start_member(&self, pair: &mut Pair, broker: usize) -> Result<(), String> {
         let role = Role::Member(member(broker));
         let up = self
@@ -226,7 +225,7 @@ impl Director {
         Ok(())
     }
 
-    /// From now on this instance is the one that knows best.
+    /// Records this instance as the owner of the resources that it has loaded.
     fn take_duties(&self, pair: &Pair, up: &Instance) {
         let (net, broker) = (&self.cluster.net, &up.running.broker);
         for partition in 0..pair.on.partitions {
@@ -263,7 +262,7 @@ impl Director {
         }
     }
 
-    /// Kills a broker at a step, or after a while.
+    /// Kills a broker at a step, or after a timeout.
     async fn kill_member(&self, pair: &mut Pair, broker: usize, steps: u64, trap: Trap) {
         if let Some(Some(up)) = pair.up.get(broker) {
             let trap = up.disk.arm(steps, trap);
@@ -297,7 +296,7 @@ impl Director {
                 };
                 self.kill_member(pair, broker, steps, trap).await;
                 if moving {
-                    // What the other one gets it takes over with its next start.
+                    // The other broker takes over its new areas at its next startup.
                     self.assign(pair, some_of).await?;
                     self.sleep(self.world().below(1_500)).await;
                 }
@@ -325,8 +324,7 @@ impl Director {
         Ok(())
     }
 
-    /// A broker stops in the middle of something, all that it has goes to the other, and it goes
-    /// on as if nothing had happened.
+    /// Pauses a broker at a step, moves all its areas to the other, and resumes it unaware.
     async fn pause_member(
         &self,
         pair: &mut Pair,
@@ -352,11 +350,11 @@ impl Director {
         Ok(())
     }
 
-    /// Ends all faults, waits until every client is done and everything is decided.
+    /// Ends all faults, and waits until all clients are done and all transactions are complete.
     async fn pair_quiet(&self, pair: &mut Pair) -> Result<(), String> {
         self.world().note("calm");
         self.cluster.net.calm();
-        // A look at a queue may be a minute old.
+        // A directory listing of a marker queue may be a minute old.
         let patience = if self.cluster.plan.stale { 7 } else { 2 } * QUIET;
         let mut restarts = 0;
         self.restart(pair).await?;
@@ -397,7 +395,7 @@ impl Director {
         Ok(())
     }
 
-    /// Between the brokers alone everything is decided in the end.
+    /// Waits until the brokers have completed every transaction without outside help.
     pub(super) async fn decided(&self, up: &[Option<Instance>], on: &Target) -> Result<(), String> {
         let mut open = BTreeMap::new();
         for _ in 0..TRIES {
@@ -419,12 +417,12 @@ fn is_of(name: &str, slot: u32) -> bool {
     fnv1a32(name.as_bytes()) % 50 == slot
 }
 
-/// Some of everything goes to the other broker.
+/// Moves an area to the other broker with a probability of 40%.
 fn some_of(world: &super::World, has: usize) -> Option<usize> {
     world.chance(40).then_some(1 - has)
 }
 
-/// What of a broker's work waits for a decision.
+/// Describes the broker's incomplete transactions, and the partitions with an open one.
 fn undecided(up: &Instance, on: &Target) -> Vec<String> {
     let (broker, mut open) = (&up.running.broker, Vec::new());
     let txns = broker.txns();

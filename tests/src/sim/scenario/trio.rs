@@ -1,5 +1,5 @@
 //! Three brokers on one volume, as in production: they elect their controller, watch each other's
-//! heartbeats, and take areas over without a restart. A [`Script`] says what goes wrong.
+//! heartbeats, and take areas over without a restart. A [`Script`] lists the failures.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -76,7 +76,7 @@ impl Director {
             self.start_peers(&mut trio, 1).await?;
         }
         self.start_peers(&mut trio, 3).await?;
-        // Until the controller has given every broker its share.
+        // Wait until the controller has balanced the areas.
         self.sleep(6_500).await;
         let targets = self.lasting_topics().await?;
         self.start_clients(&targets);
@@ -104,7 +104,7 @@ impl Director {
         self.verify(Some(on)).await
     }
 
-    /// The area that each duty goes with, as the newest view has it.
+    /// The area of each resource, from a broker that knows the topic.
     fn areas(&self, trio: &Trio, on: &Target) -> Option<BTreeMap<Duty, String>> {
         let mut views = trio.running().map(|(_, up)| up.running.node.view());
         let view = views.find(|view| view.topics.by_id(on.id).is_some())?;
@@ -126,9 +126,9 @@ impl Director {
         Some(areas)
     }
 
-    /// Starts those of the first `count` brokers that are dead, all at once.
+    /// Concurrently starts those of the first `count` brokers that are down.
     async fn start_peers(&self, trio: &mut Trio, count: usize) -> Result<(), String> {
-        // A controller loads all its files without one error, which a troubled disk may never
+        // A controller must load all its files without an error, which a faulty disk may never
         // allow.
         let disks: Vec<_> = trio.running().map(|(_, up)| up.disk.clone()).collect();
         let calm_down = async {
@@ -159,7 +159,7 @@ impl Director {
         started
     }
 
-    /// No broker may ever see an epoch with another owner than any other broker saw.
+    /// Checks that all brokers see the same owner for each epoch of an area.
     fn watch_owners(&self, up: &Instance, seen: Owners) {
         let (mut view, cluster) = (up.running.node.watch_view(), self.cluster.clone());
         let (own, mut held) = (up.running.node.broker(), BTreeMap::new());

@@ -1,5 +1,5 @@
-//! What must hold of transactions in the end, with no fault left: each is decided, everywhere
-//! alike, as its client was told, and a reader of committed records gets exactly those.
+//! The final checks of transactions, without faults. Each has the same outcome on all partitions,
+//! which matches its EndTxn response, and read_committed returns exactly the committed records.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use super::inspect::inspect;
 use super::reader::{committed, look};
 use super::{MARK, Txn, TxnLedger, Wish};
 
-/// How often a question is asked again while something is not decided: 100 ms apart.
+/// Maximum polls, 100 ms apart, while a transaction is incomplete.
 pub(super) const TRIES: u32 = 600;
 
 /// Checks every transaction of the run against the logs.
@@ -47,7 +47,7 @@ pub(crate) async fn check(
     inspect(client, ledger, on, ids).await
 }
 
-/// The whole log, once nothing in it is undecided.
+/// Reads the whole log once it has no open transaction.
 async fn decided_log(
     client: &Client,
     connection: &Connection,
@@ -63,7 +63,7 @@ async fn decided_log(
     Err(format!("a transaction on {place:?} is never finished"))
 }
 
-/// Goes through a log by its markers: what each transaction came to, and what is committed.
+/// Replays a log, records each transaction's outcome, and returns the committed records.
 fn walk(
     client: &Client,
     place: Place,
@@ -120,7 +120,7 @@ fn walk(
     visible
 }
 
-/// Records that the log has lost with its beginning.
+/// Records that were seen below the current log start offset.
 fn gone(client: &Client, place: Place, log: &Log) -> Vec<RecordId> {
     let (seen, _) = client.history.known(place);
     let below = seen.range(..log.start);
@@ -152,7 +152,7 @@ fn against_ledger(
     }
 }
 
-/// The offset of a group is that of the last transaction of its id that committed one.
+/// Checks that a group's offset is that of the ID's last transaction that committed one.
 async fn offsets(
     client: &Client,
     ledger: &TxnLedger,

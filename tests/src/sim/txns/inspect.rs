@@ -1,5 +1,5 @@
-//! What inspection says on the wire and over HTTP, when everything is decided: the same as the
-//! logs.
+//! Checks that the Kafka inspection APIs and the admin API agree with the logs, once all
+//! transactions are complete.
 
 use std::collections::BTreeSet;
 
@@ -18,12 +18,12 @@ use super::check::TRIES;
 use super::{AGAIN, TxnLedger, Wish, name, shown};
 use crate::raw::ops::topic_name;
 
-/// States in which nothing is open or owed.
+/// States with no open transaction and no pending markers.
 const AT_REST: [&str; 3] = ["Empty", "CompleteCommit", "CompleteAbort"];
-/// All others.
+/// All other states.
 const AT_WORK: [&str; 3] = ["Ongoing", "PrepareCommit", "PrepareAbort"];
 
-/// Asks about every id and partition.
+/// Inspects every transactional ID and partition.
 pub(super) async fn inspect(
     client: &Client,
     ledger: &TxnLedger,
@@ -61,7 +61,7 @@ pub(super) async fn inspect(
     Ok(())
 }
 
-/// An id is the same over HTTP and on the wire.
+/// Checks that HTTP and DescribeTransactions describe an ID identically.
 async fn same(
     client: &Client,
     ledger: &TxnLedger,
@@ -88,7 +88,7 @@ async fn http(client: &Client, connection: &Connection, path: &str) -> Result<Va
     }
 }
 
-/// Every id is listed over HTTP that is listed on the wire, and none besides.
+/// Checks that HTTP lists exactly the IDs that ListTransactions does.
 async fn listed_over_http(
     client: &Client,
     connection: &Connection,
@@ -105,7 +105,7 @@ async fn listed_over_http(
     Ok(())
 }
 
-/// A reader of committed records sees the end of a partition, and HTTP says so.
+/// Checks that HTTP reports no open transaction, and a last stable offset at the high watermark.
 async fn nothing_is_held_back(
     client: &Client,
     connection: &Connection,
@@ -130,7 +130,7 @@ async fn nothing_is_held_back(
     Ok(())
 }
 
-/// The state of an id, once nothing is open; `None` for one that nothing is known of.
+/// Waits until an ID has no open transaction, and returns its state; `None` for an unknown ID.
 async fn at_rest(
     client: &Client,
     connection: &Connection,
@@ -191,7 +191,7 @@ async fn list(
     Err("ListTransactions is never answered".to_owned())
 }
 
-/// No partition has an open transaction.
+/// Checks that DescribeProducers reports no open transaction.
 async fn producers(client: &Client, connection: &Connection, on: &Target) -> Result<(), Failure> {
     let topic = TopicRequest::default()
         .with_name(topic_name(&on.name))

@@ -1,9 +1,9 @@
-//! Transactions: clients of both dialects that commit, abort, walk away and fence one another;
-//! readers that see only what is committed; and the ledger that judges both.
+//! Transactions: producers of both protocol versions that commit, abort, disappear and fence one
+//! another; read_committed consumers; and the ledger that validates both.
 //!
-//! A transaction has a number in the run. Its records carry it in place of a session, and the
-//! offset that it commits for its group is that number: what is seen says which transaction it
-//! came from.
+//! Each transaction has a number in the run. Its records carry that number in place of a session,
+//! and it commits that number as its group's offset. Every record and offset therefore identifies
+//! its transaction.
 
 mod check;
 mod inspect;
@@ -27,13 +27,14 @@ use super::plan::Plan;
 
 /// Set in the session of every record of a transaction.
 const MARK: u32 = 1 << 31;
-/// Codes by which a coordinator says "try again, perhaps elsewhere".
+/// COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR and
+/// CONCURRENT_TRANSACTIONS.
 const AGAIN: [i16; 4] = [14, 15, 16, 51];
 
-/// What its client asked to become of a transaction.
+/// The outcome that a client requested for its transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Wish {
-    /// Nothing: it works on it, or walked away.
+    /// No EndTxn was sent: the transaction is in progress, or its client disappeared.
     Nothing,
     Commit,
     Abort,
@@ -44,42 +45,41 @@ struct Txn {
     /// Number of its transactional id.
     id: u32,
     wish: Wish,
-    /// The end was answered with success.
+    /// EndTxn succeeded.
     answered: bool,
-    /// The end was answered with 48: it was ended the other way.
+    /// EndTxn failed with INVALID_TXN_STATE (48), so the requested outcome must never happen.
     refused: bool,
     acked: BTreeSet<RecordId>,
-    /// Whether the offset of its group was answered with success.
+    /// TxnOffsetCommit succeeded.
     offset: bool,
 }
 
 #[derive(Debug, Default)]
 struct Inner {
     txns: Vec<Txn>,
-    /// The transactional id that has a producer id.
+    /// The transactional ID of each producer ID.
     producers: BTreeMap<i64, u32>,
     /// Producer ids and epochs that began a session.
     sessions: BTreeSet<(i64, i16)>,
     /// The highest committed offset that was seen, by id.
     offsets: BTreeMap<u32, i64>,
-    /// The highest last stable offset that anybody was told.
+    /// The highest last stable offset returned to any client.
     stable: BTreeMap<Place, i64>,
-    /// How far each id was seen over HTTP, and its decision.
+    /// The furthest progress of each ID seen over HTTP, and its decision.
     reached: BTreeMap<u32, (Reached, Option<Wish>)>,
     read: u64,
     looks: u64,
 }
 
-/// What became of transactions, as far as clients were told.
+/// The outcomes of transactions, as far as clients know them.
 #[derive(Debug)]
 pub(crate) struct TxnLedger {
     inner: Mutex<Inner>,
-    /// The end of a transaction may be answered before another broker has carried it out.
+    /// EndTxn may succeed while markers for another broker are still queued.
     queues: bool,
 }
 
 impl TxnLedger {
-    /// An empty one.
     pub(crate) fn new(plan: &Plan) -> Self {
         Self {
             inner: Mutex::default(),
@@ -87,7 +87,7 @@ impl TxnLedger {
         }
     }
 
-    /// What was done, in numbers.
+    /// Counts of the operations, for the report.
     pub(crate) fn summary(&self) -> String {
         let inner = self.inner.lock();
         let of = |wish: Wish| inner.txns.iter().filter(move |txn| txn.wish == wish);
@@ -119,7 +119,7 @@ impl TxnLedger {
         }
     }
 
-    /// A producer id that an answer to EndTxn brought.
+    /// Records the producer ID from an EndTxn response or an epoch bump, which may be a new one.
     fn rotated(&self, client: &Client, id: u32, producer: i64) {
         let before = self.inner.lock().producers.insert(producer, id);
         match before {
@@ -147,13 +147,13 @@ impl TxnLedger {
         self.inner.lock().producers.values().any(|of| *of == id)
     }
 
-    /// How far an id was seen over HTTP, and its decision.
+    /// The furthest progress of an ID seen over HTTP, and its decision.
     fn reached(&self, id: u32) -> (Reached, Option<Wish>) {
         let inner = self.inner.lock();
         inner.reached.get(&id).copied().unwrap_or_default()
     }
 
-    /// An id was seen over HTTP.
+    /// Records the progress of an ID seen over HTTP.
     fn reach(&self, id: u32, reached: (Reached, Option<Wish>)) {
         let mut inner = self.inner.lock();
         inner.looks += 1;
@@ -163,7 +163,7 @@ impl TxnLedger {
         }
     }
 
-    /// Whether a client has asked for a commit of the id.
+    /// Whether any client has requested a commit for the ID.
     fn may_commit(&self, id: u32) -> bool {
         let inner = self.inner.lock();
         let mut txns = inner.txns.iter();
@@ -195,7 +195,7 @@ impl TxnLedger {
         self.inner.lock().txns.get(index).cloned()
     }
 
-    /// The last transaction of an id whose offset is surely committed.
+    /// A lower bound for the committed offset of an ID's group.
     fn committed_offset(&self, id: u32) -> i64 {
         let inner = self.inner.lock();
         if self.queues {
@@ -207,7 +207,7 @@ impl TxnLedger {
         committed.map(|(number, _)| number).last().unwrap_or(-1)
     }
 
-    /// A record was shown as committed.
+    /// Checks that a record returned under read_committed belongs to a requested commit.
     fn shown(&self, client: &Client, offset: i64, record: RecordId) {
         let txn = self.get(record.session & !MARK);
         self.inner.lock().read += 1;
@@ -217,7 +217,7 @@ impl TxnLedger {
         }
     }
 
-    /// A last stable offset was told by the newest instance.
+    /// Checks that the last stable offset from the current leader never decreases.
     fn stable(&self, client: &Client, place: Place, offset: i64) {
         let mut inner = self.inner.lock();
         let known = inner.stable.entry(place).or_insert(0);
@@ -230,7 +230,7 @@ impl TxnLedger {
         }
     }
 
-    /// Judges a committed offset of the group of `id`; `least` is from before it was asked for.
+    /// Validates a fetched offset of the ID's group. `least` is the lower bound before the request.
     fn offset_seen(&self, client: &Client, id: u32, least: i64, offset: i64) {
         {
             let mut inner = self.inner.lock();
@@ -250,12 +250,12 @@ impl TxnLedger {
     }
 }
 
-/// The name of the topic of transactions.
+/// The name of the transaction topic.
 pub(crate) fn topic(partitions: u32) -> String {
     format!("main-txns-{partitions}")
 }
 
-/// Whether a topic is that of transactions.
+/// Whether `name` is the transaction topic.
 pub(crate) fn is_topic(name: &str) -> bool {
     name.starts_with("main-txns-")
 }

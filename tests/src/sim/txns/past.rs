@@ -1,5 +1,5 @@
-//! Transactional ids that were used long before the run: a few transactions more, and their epochs
-//! are used up (32766 is the last one that is handed out), so that they get another producer id.
+//! Transactional IDs with nearly exhausted producer epochs (32766 is the last one issued). After a
+//! few more transactions, each gets a new producer ID.
 
 use std::collections::BTreeMap;
 
@@ -12,12 +12,12 @@ use store_adapter::volume::{MemoryVolume, Volume, VolumeError};
 use super::super::executor::World;
 use super::name;
 
-/// Producer ids of a broker that is no more.
+/// The first producer ID of a broker that no longer exists.
 const PIDS: u64 = 90 << 40;
-/// The lowest epoch that an id is left with, and how many more.
+/// The lowest initial epoch, and the size of the range.
 const EPOCHS: (u64, u64) = (32_755, 12);
 
-/// Writes the slot files of the ids. No broker is up.
+/// Writes the slot files of the IDs. No broker may be running.
 pub(crate) async fn leave_ids(
     volume: &MemoryVolume,
     world: &World,

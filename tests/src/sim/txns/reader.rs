@@ -1,5 +1,5 @@
-//! A read_committed consumer: drops what the answers list as aborted, as clients do, and looks at
-//! the offsets of groups.
+//! A read_committed consumer. It drops the transactions that Fetch responses list as aborted, as
+//! real clients do, and also checks group offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,11 +18,11 @@ use super::super::reader::{contiguous, fetch_request};
 use super::{TxnLedger, name, shown};
 use crate::raw::ops::topic_name;
 
-/// Offsets that are not decided yet.
+/// A transaction's offset commit is still pending.
 const UNSTABLE: i16 = 88;
 
-/// What a client keeps of an answer: the records of batches that are not listed as aborted, with
-/// their offsets. `aborted`: producer ids with the first offsets of their aborted transactions.
+/// The records, with their offsets, that a client keeps after dropping aborted batches. `aborted`
+/// holds the producer ID and first offset of each aborted transaction.
 pub(super) fn committed(batches: &[ReadBatch], aborted: &[(i64, i64)]) -> Vec<(i64, RecordId)> {
     let mut waiting: Vec<(i64, i64)> = aborted.iter().map(|(pid, first)| (*first, *pid)).collect();
     waiting.sort_unstable_by_key(|entry| std::cmp::Reverse(*entry));
@@ -45,7 +45,7 @@ pub(super) fn committed(batches: &[ReadBatch], aborted: &[(i64, i64)]) -> Vec<(i
     kept
 }
 
-/// Reads the topic of transactions with isolation 1, and looks at their groups' offsets.
+/// Reads the transaction topic with read_committed, and checks the groups' offsets.
 pub(crate) struct CommittedReader {
     pub(crate) client: Client,
     pub(crate) ledger: Arc<TxnLedger>,
@@ -74,7 +74,7 @@ impl CommittedReader {
         }
     }
 
-    /// One answer; `None` where the connection is left.
+    /// Handles one Fetch; `None` when the client must reconnect.
     async fn round(
         &self,
         connection: &Connection,
@@ -136,8 +136,8 @@ impl CommittedReader {
         well.then_some(())
     }
 
-    /// What came next is gone: goes on where the log begins, which is behind it. `None` where the
-    /// connection is left. `trusted`: it was asked of the newest leader.
+    /// Handles OFFSET_OUT_OF_RANGE by skipping to the log start offset, which must be higher if the
+    /// Fetch went to the current leader (`trusted`). `None` when the client must reconnect.
     async fn catch_up(
         &self,
         connection: &Connection,
@@ -173,8 +173,8 @@ impl CommittedReader {
     }
 }
 
-/// Looks at the offset of an id's group, which is `least` or more. Whether there was one to judge;
-/// `None` where the connection is left.
+/// Fetches the offset of an ID's group, which must be at least `least`. Returns whether it could be
+/// validated, or `None` when the client must reconnect.
 pub(super) async fn look(
     client: &Client,
     ledger: &TxnLedger,

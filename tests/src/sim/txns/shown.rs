@@ -1,8 +1,7 @@
-//! What HTTP and the wire show of transactions, at any moment: never what is not so.
+//! Checks, during the run, how the admin API and DescribeTransactions describe transactions.
 //!
-//! Some of it cannot be doubted by whoever looks: an id that has begun is known, its transactions
-//! come one after the other and none of them is undone, and both surfaces say the same. The rest is
-//! judged by the client whose transaction it is, as long as nobody has fenced it.
+//! Any observer can check that an initialized ID is known, that its state never goes backwards, and
+//! that both APIs agree. The transaction's own client checks the rest, unless it has been fenced.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +18,7 @@ use super::super::history::Place;
 use super::super::net::{Connection, Duty};
 use super::{AGAIN, TxnLedger, Wish, name};
 
-/// What an id has come to: the number of its last transaction, and how far that is.
+/// The progress of an ID: the sequence number of its last transaction, and that one's stage.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(super) struct Reached {
     seq: u64,
@@ -30,7 +29,7 @@ pub(super) struct Reached {
 enum Step {
     #[default]
     Open,
-    /// Complete is derived from Prepare, and may be again.
+    /// Prepare or Complete. Complete is derived from Prepare, so recovery may go back to Prepare.
     Decided,
     /// A new session has begun.
     Over,
@@ -74,7 +73,7 @@ impl Shown {
         (self.producer_id, self.producer_epoch)
     }
 
-    /// The direction in which the last transaction went or goes.
+    /// The decision of the last transaction, if it has one.
     fn decided(&self) -> Option<Wish> {
         match self.state.as_str() {
             "PrepareCommit" | "CompleteCommit" => Some(Wish::Commit),
@@ -95,7 +94,7 @@ impl Shown {
         }
     }
 
-    /// As DescribeTransactions has it.
+    /// The topics and partitions as DescribeTransactions lists them.
     fn topics(&self) -> BTreeMap<String, BTreeSet<i32>> {
         let mut topics: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
         for one in &self.partitions {
@@ -121,7 +120,7 @@ impl Shown {
             && topics.collect::<BTreeMap<_, _>>() == self.topics()
     }
 
-    /// Whether nothing has changed between two looks.
+    /// Whether two descriptions show the same state.
     fn is(&self, other: &Self) -> bool {
         (&self.state, self.producer(), self.txn_seq, self.start_ms)
             == (
@@ -134,13 +133,12 @@ impl Shown {
     }
 }
 
-/// Who coordinates an id.
 fn duty(id: u32) -> Duty {
     Duty::Txn(name(id))
 }
 
-/// Asks one instance over HTTP. `None` where there is no answer, or none yet; `Some(None)` where
-/// there is no such id.
+/// Describes an ID over HTTP. `None` if there is no response or the status is 503, and `Some(None)`
+/// if the ID is unknown.
 async fn ask(client: &Client, server: u64, id: u32) -> Option<Option<Shown>> {
     let path = format!("/api/v1/transactions/{}", name(id));
     let (status, body) = client.net.http(&client.env, server, &path).await?;
@@ -165,8 +163,8 @@ async fn ask(client: &Client, server: u64, id: u32) -> Option<Option<Shown>> {
     }
 }
 
-/// Looks at an id where it is coordinated, and judges what anybody can. `None` where nothing is
-/// shown, or who is trusted has changed meanwhile.
+/// Describes an ID at its coordinator, and runs the checks that any observer can. `None` if there
+/// is no description, or the coordinator changed during the request.
 pub(super) async fn look(client: &Client, ledger: &TxnLedger, id: u32) -> Option<(u64, Shown)> {
     let server = client.net.holder(&duty(id))?;
     let (known, before) = (ledger.has_begun(id), ledger.reached(id));
@@ -195,8 +193,8 @@ pub(super) async fn look(client: &Client, ledger: &TxnLedger, id: u32) -> Option
     Some((server, shown))
 }
 
-/// Looks over HTTP and on the wire: as long as nothing changes, both say the same. Whether they
-/// could be compared.
+/// Checks that HTTP and DescribeTransactions agree if the state did not change in between. Returns
+/// whether they could be compared.
 pub(super) async fn compare(
     client: &Client,
     ledger: &TxnLedger,
@@ -247,23 +245,23 @@ pub(super) struct Own {
     pub(super) id: u32,
     /// Producer id and epoch of its records.
     pub(super) records: (i64, i16),
-    /// Producer id and epoch of the session by now.
+    /// The session's current producer ID and epoch.
     pub(super) session: (i64, i16),
     /// The first offset on each partition, as it was acknowledged.
     pub(super) acked: BTreeMap<Place, i64>,
     /// Whether the offset of its group is staged.
     pub(super) offset: bool,
-    /// What it was told to come to; nothing: it is open.
+    /// The acknowledged outcome; `None` while the transaction is open.
     pub(super) ended: Option<Wish>,
 }
 
 impl Own {
-    /// Looks at it over HTTP.
+    /// Checks the HTTP description against what the client knows.
     pub(super) async fn look(&self, client: &Client, ledger: &TxnLedger, on: &Target) {
         let Some((server, shown)) = look(client, ledger, self.id).await else {
             return;
         };
-        // Another session, or time, has ended it.
+        // Another session or a timeout has fenced this one.
         if shown.producer() != self.session {
             return;
         }
@@ -281,7 +279,7 @@ impl Own {
         }
     }
 
-    /// What is wrong with how an open transaction is shown.
+    /// Returns how the description contradicts the open transaction, if it does.
     fn is_not_open(
         &self,
         client: &Client,
@@ -313,7 +311,7 @@ impl Own {
         wrong.then_some("its records are held back")
     }
 
-    /// What is shown as complete is over on every partition.
+    /// Checks that a transaction described as complete is open on none of its partitions.
     async fn is_over(&self, client: &Client, on: &Target) {
         for place in self.acked.keys() {
             let duty = Duty::Partition(*place);

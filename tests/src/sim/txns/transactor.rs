@@ -1,4 +1,4 @@
-//! A client of one transactional id: sessions, each of some transactions.
+//! A transactional producer that runs a series of sessions, each with several transactions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,18 +30,19 @@ use crate::raw::ops::topic_name;
 
 /// Transactional bit of a batch's attributes.
 const TRANSACTIONAL: i16 = 0x10;
-/// Codes that end a session: another one has begun, or the transaction timed out.
+/// Codes that end a session because another one began or the transaction timed out:
+/// INVALID_PRODUCER_EPOCH, INVALID_TXN_STATE, INVALID_PRODUCER_ID_MAPPING and PRODUCER_FENCED.
 const FENCED: [i16; 4] = [47, 48, 49, 90];
 const INVALID_TXN_STATE: i16 = 48;
 const UNKNOWN_PRODUCER_ID: i16 = 59;
 const UNKNOWN_SERVER_ERROR: i16 = -1;
 /// The last epoch that is handed out.
 const EPOCH_LAST: i16 = 32_766;
-/// Commits that somebody tries to abort behind their answer, in a hundred.
+/// The percentage of acknowledged commits that an administrator then tries to abort.
 const MEDDLES: u64 = 30;
-/// Steps behind which a client looks at its transaction over HTTP, in a hundred.
+/// The percentage of steps after which a client checks its transaction over HTTP.
 const LOOKS: u64 = 20;
-/// Transactions of version 1 that are aborted with batches unacknowledged, in a hundred.
+/// The percentage of version 1 transactions that are aborted with unacknowledged batches.
 const ABANDONS: u64 = 12;
 
 /// One client of one transactional id; others may have the same id.
@@ -53,7 +54,7 @@ pub(crate) struct Transactor {
     pub(crate) id: u32,
     /// Topic of its records and its group's offsets.
     pub(crate) on: Target,
-    /// Transactions to be begun.
+    /// The number of transactions to begin.
     pub(crate) total: u32,
     /// `transaction.timeout.ms`.
     pub(crate) timeout_ms: i32,
@@ -66,7 +67,7 @@ struct Fenced;
 
 struct Session {
     producer: (i64, i16),
-    /// Whether it speaks the dialect in which every transaction raises the epoch.
+    /// Whether it uses transaction protocol version 2, where every transaction bumps the epoch.
     tv2: bool,
     next: BTreeMap<Place, i32>,
     /// Partitions whose next sequence number belongs to an aborted batch.
@@ -77,7 +78,7 @@ struct Session {
     acked: BTreeMap<Place, i64>,
     /// Whether the offset of the group is staged in it.
     offset: bool,
-    /// To the leader of partitions, and to the coordinator: clients have one to each.
+    /// As in real clients, the leader and the coordinator have separate connections.
     leader: Connection,
     coordinator: Connection,
 }
@@ -93,7 +94,7 @@ impl Session {
 }
 
 impl Transactor {
-    /// Works until the last of its transactions was begun and, mostly, ended.
+    /// Runs all transactions. The last one may be left open.
     pub(crate) async fn run(self) {
         let mut left = self.total;
         while left > 0 {
@@ -102,7 +103,7 @@ impl Transactor {
                 left -= 1;
                 self.client.history.moved();
                 if self.transaction(&mut session).await.is_err() {
-                    // The one that fenced it is given some time.
+                    // Give the session that fenced this one time to work.
                     self.client.pause(0, 200).await;
                     break;
                 }
@@ -123,7 +124,7 @@ impl Transactor {
         }
     }
 
-    /// Asks until there is an answer that is no "try again". Finds another server after each.
+    /// Retries a request until the response is not retriable, switching brokers after each attempt.
     async fn ask<R>(
         &self,
         api: &str,
@@ -205,7 +206,7 @@ impl Transactor {
         self.ask("InitProducerId", session, request, answer).await
     }
 
-    /// One transaction: records, an offset perhaps, the end perhaps.
+    /// Runs one transaction: records, perhaps an offset commit, and usually EndTxn.
     async fn transaction(&self, session: &mut Session) -> Result<(), Fenced> {
         let number = self.ledger.begin(self.id);
         (session.acked, session.offset) = (BTreeMap::new(), false);
@@ -236,7 +237,7 @@ impl Transactor {
             self.think().await;
         }
         match world.below(100) {
-            // Walks away: the next session aborts it, or time does.
+            // Disappear, so that the next session or the timeout aborts the transaction.
             0..12 => {
                 self.client.pause(0, 300).await;
                 Err(Fenced)
@@ -261,7 +262,7 @@ impl Transactor {
         self.end(session, number, Wish::Abort).await
     }
 
-    /// Looks at the transaction over HTTP: it is as this client knows, or another has fenced it.
+    /// Sometimes checks the transaction's HTTP description against what this client knows.
     async fn look(&self, session: &Session, records: (i64, i16), ended: Option<Wish>) {
         if !self.client.world.chance(LOOKS) {
             return;
@@ -277,8 +278,8 @@ impl Transactor {
         own.look(&self.client, &self.ledger, &self.on).await;
     }
 
-    /// An administrator takes what was committed for a transaction that hangs, and aborts it: that
-    /// is refused, or comes to nothing. Only where the commit may not have got everywhere yet.
+    /// An administrator mistakes a committed transaction for a hanging one, and tries to abort it.
+    /// That must be rejected or have no effect. Runs only when markers may still be queued.
     async fn meddle(&self, session: &Session, records: (i64, i16)) {
         if !self.ledger.queues || !self.client.world.chance(MEDDLES) {
             return;
@@ -298,7 +299,7 @@ impl Transactor {
         self.client.world.note(&note);
     }
 
-    /// What a code that is no success means to a session.
+    /// Ends the session on any error code, and reports a violation unless the code means fencing.
     fn judge(&self, api: &str, code: i16) -> Result<(), Fenced> {
         if code == 0 {
             return Ok(());
@@ -345,7 +346,7 @@ impl Transactor {
         let world = &self.client.world;
         let count = 1 + world.small(3);
         let base = *session.next.entry(place).or_insert(0);
-        // Numbers of records are those of the producer: they only grow within a transaction.
+        // Records carry the producer's sequence numbers, which only increase within a transaction.
         let record = |n: i32| RecordId {
             session: MARK | number,
             place,
@@ -475,7 +476,7 @@ impl Transactor {
         let world = &self.client.world;
         world.note(&format!("txn {number} {wish:?}: {code} {producer:?}"));
         if code == INVALID_TXN_STATE {
-            // Time ended it, or there was nothing to end. It must never come to be committed.
+            // The transaction timed out or was empty. It must never be committed.
             self.ledger.change(number, |txn| txn.refused = true);
         }
         self.judge("EndTxn", code)?;
@@ -491,11 +492,11 @@ impl Transactor {
             self.meddle(session, records).await;
         }
         if session.must_bump || (!session.tv2 && world.chance(20)) {
-            // As a producer does that lost track of its sequences (KIP-360).
+            // Bump the epoch, as a producer does after losing track of its sequences (KIP-360).
             let claimed = session.producer;
             let (code, producer) = self.init(session, claimed).await;
             if code == UNKNOWN_SERVER_ERROR && claimed.1 == EPOCH_LAST - 1 {
-                // The answer that brought the last epoch was lost; as Apache Kafka has it.
+                // The response that carried the last epoch was lost. Kafka returns the same error.
                 return Err(Fenced);
             }
             self.judge("InitProducerId of a session", code)?;
