@@ -20,9 +20,9 @@ use super::topics::{Place, text};
 use super::{Client, Key};
 use crate::output::{Failure, check};
 
-/// `GROUP_ID_NOT_FOUND`, which DescribeGroups v6 returns for an unknown group.
+/// Returned by DescribeGroups v6 for an unknown group.
 const NOT_FOUND: i16 = 69;
-/// UNSUPPORTED_VERSION, from a broker whose `group.version` is 0.
+/// Returned by a broker whose `group.version` is 0.
 const PROTOCOL_OFF: i16 = 35;
 /// The last version that identifies topics by name; later ones use topic IDs.
 const COMMIT_BY_NAME: i16 = 9;

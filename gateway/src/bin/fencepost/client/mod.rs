@@ -37,11 +37,11 @@ pub(crate) const CLIENT_ID: &str = "fencepost";
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The default of `--timeout`.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// COORDINATOR_LOAD_IN_PROGRESS.
+/// Returned while the coordinator loads its state.
 const LOADING: i16 = 14;
 /// COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR.
 const COORDINATOR_MOVES: [i16; 3] = [LOADING, 15, 16];
-/// CONCURRENT_TRANSACTIONS: the previous transaction is still completing.
+/// Returned while the previous transaction is still completing.
 const NOT_FINISHED: i16 = 51;
 
 /// Whether Kafka defines this error code as retriable.

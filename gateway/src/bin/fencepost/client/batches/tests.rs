@@ -37,8 +37,8 @@ fn log(batches: &[Bytes]) -> Bytes {
     bytes.freeze()
 }
 
-/// Offsets from 0 on: 1 and 2 plain, producer 1 commits 3, producer 2 aborts 4 and 5 and then
-/// commits 8, producer 3 is open at 10.
+/// Offsets 0 to 2 and 11 are not transactional. Producer 1 commits 3. Producer 2 aborts 4 and 5,
+/// then commits 8. Producer 3 has an open transaction at 10.
 fn mixed() -> Bytes {
     log(&[
         data(0, 3, None),
@@ -121,7 +121,7 @@ fn reading_stops_in_the_middle_of_a_batch_and_goes_on_there() {
     assert_eq!((count, next), (2, Ok(2)));
     look.position = 9;
     let (shown, next) = seen(mixed(), &look);
-    // What lies before the position decides nothing, but is not shown.
+    // Batches before the position are not shown.
     assert_eq!((shown[0].0, next), (10, Ok(12)));
 }
 

@@ -190,7 +190,7 @@ mod tests {
         is_transactional: false,
     };
 
-    /// The values that Kafka's own test has.
+    /// The test vectors come from Kafka's own murmur2 test.
     #[test]
     fn keys_are_hashed_as_kafka_does() {
         for (key, expected) in [

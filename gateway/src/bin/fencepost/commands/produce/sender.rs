@@ -19,9 +19,9 @@ use crate::output::{Failure, check_said};
 const BY_NAME: i16 = 11;
 /// `acks=all`.
 const ALL: i16 = -1;
-/// MESSAGE_TOO_LARGE.
+/// The batch exceeds the broker's size limit, so it is split and retried.
 const TOO_LARGE: i16 = 10;
-/// `DUPLICATE_SEQUENCE_NUMBER`: the batch was already written, but its offset is unknown.
+/// The batch was already written, but its offset is unknown.
 const DUPLICATE: i16 = 46;
 /// The only rejections that leave the outcome of an earlier attempt unknown:
 /// `OUT_OF_ORDER_SEQUENCE_NUMBER`, `INVALID_PRODUCER_EPOCH`, `INVALID_PRODUCER_ID_MAPPING`,
@@ -36,7 +36,7 @@ pub(super) struct Acked {
     pub(super) last_offset: Option<i64>,
 }
 
-/// Why not everything was acknowledged.
+/// A failed send, and how far it got.
 #[derive(Debug)]
 pub(crate) struct Unacked {
     pub(crate) why: Failure,
