@@ -1,6 +1,6 @@
-//! What a frame takes in memory: at most 128 times its bytes, whether it is accepted or refused.
+//! Decoding a frame allocates at most 128 times its size, whether it is accepted or rejected.
 //!
-//! One test in a binary of its own: it counts what the whole process allocates.
+//! This test has its own binary because it measures the allocations of the whole process.
 
 #![allow(
     clippy::unwrap_used,
@@ -21,7 +21,7 @@ mod harness;
 #[global_allocator]
 static ALLOCATED: PeakAlloc = PeakAlloc;
 
-/// Bytes for each byte of a frame.
+/// Maximum bytes allocated per byte of a frame.
 const TIMES: usize = 128;
 
 #[test]
@@ -36,7 +36,7 @@ fn a_frame_takes_at_most_128_times_its_bytes() {
     inputs.sort();
     let mut highest = (0.0, String::new());
     for (name, frame) in &inputs {
-        // What is allocated once and for all.
+        // Warm up, so that one-time allocations are not counted.
         harness::decodes(frame);
         let before = ALLOCATED.current_usage();
         ALLOCATED.reset_peak_usage();

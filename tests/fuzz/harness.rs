@@ -1,5 +1,5 @@
-//! What the fuzz targets do with their input. Ordinary tests replay the corpora through the same
-//! functions, so every finding stays found.
+//! The bodies of the fuzz targets. Ordinary tests replay the corpora through the same functions, so
+//! every finding becomes a regression test.
 #![allow(clippy::expect_used, reason = "a panic is a finding")]
 
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use store_adapter::records::{Records, first_at_or_after};
 use store_adapter::store::StoreError;
 use store_adapter::volume::{MemoryVolume, Volume, VolumePath, block_on};
 
-/// What a target does with one input; a panic is a finding.
+/// A fuzz target. A panic is a finding.
 pub(crate) type Target = fn(&[u8]);
 
 /// Every target by name; the name is the directory of its corpus.
@@ -34,8 +34,8 @@ pub(crate) const TARGETS: [(&str, Target); 7] = [
     ("settings", settings),
 ];
 
-/// A frame, without its length: header, guard, decoder. What the guard lets pass must decode.
-/// Returns whether it did.
+/// Parses, validates and decodes a frame without its length prefix. A frame that passes schema
+/// validation must decode. Returns whether it decoded.
 pub(crate) fn decodes(frame: &[u8]) -> bool {
     let frame = Bytes::copy_from_slice(frame);
     let Ok((header, body)) = header::decode(&frame) else {
@@ -59,7 +59,7 @@ pub(crate) fn request(frame: &[u8]) {
     decodes(frame);
 }
 
-/// SASL tokens, one per line. Without users, none of them signs in.
+/// SASL tokens, one per line. With no users configured, authentication must never succeed.
 pub(crate) fn sasl(tokens: &[u8]) {
     for scram in [None, Some(Scram::Sha256), Some(Scram::Sha512)] {
         let mut exchange = Exchange::new(scram);
@@ -90,8 +90,8 @@ pub(crate) fn settings(text: &[u8]) {
     }
 }
 
-/// The records of one partition in a Produce request, up to a batch that may be appended. What is
-/// accepted reads back with offsets 0, 1, 2 and so on.
+/// Validates the records of one partition in a Produce request. An accepted batch must read back
+/// with offset deltas 0, 1, 2 and so on.
 pub(crate) fn blob(blob: &[u8]) {
     let total: usize = Batches::new(blob)
         .map_while(Result::ok)
@@ -144,12 +144,12 @@ pub(crate) fn records(batch: &[u8]) {
     assert_eq!(count, header.records_count);
 }
 
-/// Two journal files of one shard, as recovery finds them. The first byte: 1 to mend the checksums
-/// that the input breaks, so that what they guard is reached, 0 to take it as it is. Then the
-/// length of the first file, big endian, and the bytes of both.
+/// Recovers a shard from two journal files. If the first input byte is odd, checksums are
+/// recomputed, so that the fuzzer reaches the code after the checks. Next come the first file's
+/// length (two bytes, big-endian) and the contents of both files.
 ///
-/// The shard is refused with a path, or each log is refused with a path, or it reads from its start
-/// to its end without a gap. Mended lies are believed, so what a batch holds is not judged here.
+/// The shard or a log may be rejected with a path. Every other log must read from start to end
+/// without a gap. Batch contents are not checked, because recomputed checksums hide corruption.
 pub(crate) fn journal(input: &[u8]) {
     let Some((&[mend, hi, lo], files)) = input.split_first_chunk::<3>() else {
         return;
@@ -221,7 +221,7 @@ async fn recover(volume: Arc<dyn Volume>) {
     );
 }
 
-/// A refusal names its path.
+/// Asserts that a rejection names its path.
 fn refused(error: &StoreError) {
     match error {
         StoreError::Corrupt { path, why } => assert!(!path.is_empty() && !why.is_empty()),
@@ -232,8 +232,8 @@ fn refused(error: &StoreError) {
 
 const JOURNAL_HEADER: usize = 64;
 
-/// Writes the checksums that the format asks for: of the file's header, of each frame, and of each
-/// round in its commit frame. Follows lengths as long as they make sense.
+/// Recomputes the checksums of the file header, of each frame, and of each commit. Stops at the
+/// first invalid frame length.
 fn mend_checksums(seq: u64, file: &mut [u8]) {
     let Some(header) = file.get_mut(..JOURNAL_HEADER) else {
         return;
@@ -258,7 +258,7 @@ fn mend_checksums(seq: u64, file: &mut [u8]) {
         let kind = frame.get(8).copied().unwrap_or(0);
         match (kind, frame.len()) {
             (_, ..64) => return,
-            // A batch answers for itself behind its own checksum.
+            // A batch's own CRC covers the bytes after its CRC field.
             (1, 85..) => {
                 let crc = crc32c::crc32c(&frame[85..]);
                 frame[81..85].copy_from_slice(&crc.to_be_bytes());

@@ -1,4 +1,4 @@
-//! Replays the corpora of the fuzz targets: seeds, and every input that was ever a finding.
+//! Replays the fuzz corpora: the seeds, and every input that ever exposed a bug.
 
 #![allow(
     clippy::unwrap_used,
@@ -22,7 +22,7 @@ fn every_input_of_every_corpus_is_survived() {
             let input = fs::read(&path).unwrap();
             println!("{}", path.display());
             run(&input);
-            // What a client may cut or repeat.
+            // A client can also send a truncated input.
             for cut in 0..input.len().min(256) {
                 run(&input[..cut]);
             }

@@ -1,4 +1,4 @@
-//! Guard and decoder on frames that were valid once: the corpus, changed at random.
+//! Runs schema validation and the decoder on random mutations of the request corpus.
 //!
 //! A short run by default. `MUTATIONS=10000000 scripts/test.sh only integration mutations::` is a
 //! long one, and `MUTATIONS_SEED` chooses other inputs. The coverage-guided fuzz targets of
@@ -19,9 +19,9 @@ use crate::harness;
 
 /// Executions of a short run.
 const SHORT: u64 = 50_000;
-/// Most bytes of a frame.
+/// Maximum frame length in bytes.
 const LEN_MAX: usize = 8192;
-/// Numbers at which lengths, counts and versions break.
+/// Boundary values for lengths, counts and versions.
 const EDGES: [i64; 14] = [
     0,
     1,
@@ -70,7 +70,7 @@ fn corpus() -> Vec<Vec<u8>> {
     paths.iter().map(|path| fs::read(path).unwrap()).collect()
 }
 
-/// Puts bytes in the place of others, or between them.
+/// Overwrites or inserts `bytes` at `at`.
 fn put(frame: &mut Vec<u8>, at: usize, bytes: &[u8], replace: bool) {
     let at = at.min(frame.len());
     let end = if replace {
@@ -137,7 +137,7 @@ fn frames_that_were_changed_at_random_are_survived() {
         }
     }
     println!("{count} executions, {decoded} of them decoded");
-    // Changed so much that nothing is accepted, frames would not reach what lies behind the guard.
+    // If almost every frame failed validation, the decoder would not be exercised.
     assert!(decoded > count / 50, "{decoded} of {count} decoded");
     assert!(decoded < count, "nothing was changed");
 }

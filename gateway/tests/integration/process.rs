@@ -1,4 +1,4 @@
-//! The built command as a process, and the library entry inside this one.
+//! Tests of the `fencepost` binary as a child process, and of the embedded broker.
 
 #![allow(clippy::unwrap_used, reason = "all of it is a test")]
 
@@ -43,7 +43,7 @@ async fn get(address: &str, path: &str) -> (u16, String) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_in_this_process_serves_and_stops() {
-    // Ports that are let go here are given to none of the other tests.
+    // A separate loopback address keeps other tests from reusing the ports after shutdown.
     let builder = Gateway::builder()
         .ephemeral()
         .set("listeners", "PLAINTEXT://127.0.0.77:0")
@@ -242,7 +242,7 @@ fn a_double_start_is_refused() {
     assert_eq!(second.status.code(), Some(1));
     let log = String::from_utf8(second.stderr).unwrap();
     assert!(log.contains("broker 0 is already running on host"), "{log}");
-    // How files are named says nothing to who starts it.
+    // Internal file names mean nothing to the operator.
     assert!(!log.contains("kaas-"), "{log}");
 }
 
@@ -284,7 +284,7 @@ fn wrong_arguments_and_values_exit_with_2_and_say_why() {
     }
 }
 
-/// A broker whose log can be read: lines as they come, and the rest at the end.
+/// Starts a broker whose log the test can read.
 fn start_logged(data: &Path, more: &[&str]) -> (Process, gateway_addresses::Addresses, Log) {
     start_logged_as("json", data, more)
 }
@@ -324,7 +324,7 @@ impl Log {
     }
 }
 
-/// DescribeGroups v0 of groups that are not there. Its answer has 9 MB: more than sockets hold.
+/// DescribeGroups v0 for unknown groups. The 9 MB response exceeds the socket buffers.
 fn describe_many_groups() -> Vec<u8> {
     const GROUPS: u32 = 65_536;
     let mut frame = b"\0\0\0\0\0\x0f\0\0\0\0\0\x08\xff\xff".to_vec();
@@ -343,7 +343,7 @@ async fn a_second_signal_during_the_drain_ends_the_process_at_once() {
     let dir = tempfile::tempdir().unwrap();
     let slow = ["--override", "shutdown.drain.ms=600000"];
     let (mut process, addresses, mut log) = start_logged(dir.path(), &slow);
-    // An answer that is not taken: the drain waits for it.
+    // The client never reads the response, so the drain waits for it.
     let client = tokio::net::TcpSocket::new_v4().unwrap();
     client.set_recv_buffer_size(4096).unwrap();
     let mut client = client
@@ -371,14 +371,14 @@ async fn who_reads_no_answer_of_the_admin_port_does_not_hold_the_process() {
     client.set_recv_buffer_size(4096).unwrap();
     let client = client.connect(addresses.admin.parse().unwrap());
     let mut client = client.await.unwrap();
-    // Until the answers fill what the sockets hold, and no request is read any more.
+    // Send until unread responses fill the socket buffers and the server stops reading.
     let requests = b"GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n".repeat(100);
     let second = Duration::from_secs(1);
     while let Ok(sent) = tokio::time::timeout(second, client.write_all(&requests)).await {
         sent.unwrap();
     }
     signal(&process, "TERM");
-    // An answer that is not read is given up after a minute.
+    // Wait 40 s, which is less than the one-minute timeout for an unread response.
     let mut pace = tokio::time::interval(Duration::from_millis(20));
     for _ in 0..2000 {
         pace.tick().await;
@@ -395,9 +395,9 @@ async fn a_process_that_was_taken_over_says_so_once_and_exits_with_1() {
     let dir = tempfile::tempdir().unwrap();
     let (mut first, addresses, mut log) = start_logged(dir.path(), &[]);
     asks_api_versions(&addresses.kafka).await;
-    // What is still being taken over would find the second one by itself.
+    // A slot takeover still in progress would detect the second process on its own.
     coordinates(&addresses.admin).await;
-    // As if the second one could not know of the first: another host, whose heartbeat is lost.
+    // Hide the first process from the second, as if it ran on another host and lost its heartbeat.
     let registration = dir.path().join("__cluster/brokers/kaas-0.json");
     std::fs::remove_file(registration).unwrap();
     let index = tempfile::tempdir().unwrap();
@@ -413,7 +413,7 @@ async fn a_process_that_was_taken_over_says_so_once_and_exits_with_1() {
     assert!(errors[0].contains(said), "{rest}");
 }
 
-/// Waits until a broker answers for all that it coordinates.
+/// Waits until the broker has loaded all of its coordinator slots.
 async fn coordinates(admin: &str) {
     let mut pace = tokio::time::interval(Duration::from_millis(20));
     while !get(admin, "/readyz?verbose")
@@ -425,7 +425,7 @@ async fn coordinates(admin: &str) {
     }
 }
 
-/// Starts on `data`, which must be refused; what the one line on an error says.
+/// Starts a broker on `data`, expects startup to fail, and returns the logged error.
 fn refused(data: &Path, more: &[&str]) -> String {
     let mut command = fencepost(&["--data-dir", data.to_str().unwrap()]);
     command.args(["--admin-listen", "127.0.0.1:0", "--log-format", "json"]);
@@ -438,7 +438,7 @@ fn refused(data: &Path, more: &[&str]) -> String {
     let mut log = Log(BufReader::new(child.stderr.take().unwrap()));
     let stdout = BufReader::new(child.stdout.take().unwrap());
     let mut process = Process { child, stdout };
-    // Either the one line or the other comes.
+    // The broker logs either "ready" or the startup failure.
     let line = log.until("\"message\":\"");
     let mut line: serde_json::Value = serde_json::from_str(&line).unwrap();
     while line["message"] != "failed to start the broker" {
@@ -491,7 +491,7 @@ fn every_refused_start_names_the_file_and_what_is_wrong() {
     }
 }
 
-/// The keys of a JSON object as they are written, repeated ones too.
+/// The keys of a JSON object in order, including duplicates.
 struct Keys(Vec<String>);
 
 impl<'de> serde::Deserialize<'de> for Keys {
@@ -594,7 +594,7 @@ fn a_log_for_people_warns_once_of_each_key_without_effect_and_ends_with_the_bann
 async fn each_connection_that_is_closed_for_what_it_sent_has_one_line() {
     let dir = tempfile::tempdir().unwrap();
     let (process, addresses, mut log) = start_logged(dir.path(), &[]);
-    // A negative length, one that is too large, and a key that nobody knows.
+    // A negative length, an oversized length, and an unknown API key.
     for wrong in [
         &b"\xff\xff\xff\xff"[..],
         &b"\x7f\xff\xff\xff"[..],

@@ -43,7 +43,7 @@ impl Harness for Memory {
         false
     }
     fn syncs(&self) -> Option<u64> {
-        // Nothing is to be made durable.
+        // There is nothing to sync.
         Some(0)
     }
 }
@@ -79,7 +79,7 @@ impl Harness for Strict {
     }
 }
 
-/// Where a journal lies.
+/// The volume under a journal.
 #[derive(Debug)]
 enum Base {
     Memory(MemoryVolume),
@@ -103,7 +103,7 @@ impl Journal {
     fn new(base: Base) -> Self {
         let config = JournalConfig {
             max_append: MAX_APPEND,
-            // Small, so that the suite crosses from file to file.
+            // Small, so that the tests span several files.
             segment_bytes: 512 << 10,
             ..JournalConfig::default()
         };
@@ -176,8 +176,8 @@ impl Harness for Journal {
     }
 }
 
-/// Databases in a directory. Its brokers cannot be stopped without their process: sled's threads
-/// go on.
+/// The kv layout in a directory. A broker cannot be killed in process, because sled's threads keep
+/// running.
 #[derive(Debug)]
 struct Kv {
     env: Env,
@@ -225,13 +225,13 @@ impl Harness for Kv {
 
 /// A store under test.
 pub(crate) struct Adapter {
-    /// What the table calls it.
+    /// Column heading in the result table.
     pub(crate) name: &'static str,
-    /// A fresh one.
+    /// Creates a fresh harness.
     pub(crate) harness: fn() -> Box<dyn Harness>,
-    /// Points that it need not pass, or passes elsewhere.
+    /// Guarantees that do not apply to this store, or are tested elsewhere.
     pub(crate) left_out: &'static [u8],
-    /// Functions that ask for what its harness cannot do.
+    /// Tests that its harness cannot run.
     pub(crate) cannot: &'static [&'static str],
 }
 
@@ -245,7 +245,7 @@ pub(crate) fn column_of(layout: Layout) -> usize {
     found.unwrap()
 }
 
-/// All of them, in the order of the table's columns.
+/// All stores under test, in column order.
 pub(crate) const ADAPTERS: &[Adapter] = &[
     Adapter {
         name: "memory:",

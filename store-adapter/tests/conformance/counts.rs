@@ -1,4 +1,4 @@
-//! How often the suite cut, killed and damaged something.
+//! Counters of the faults that the suite injected.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -21,11 +21,11 @@ impl Count {
 
 /// Power cuts of a volume in memory.
 pub(crate) static CUTS: Count = Count::new();
-/// Brokers that were stopped in the middle without their process.
+/// Brokers killed in process, by cutting off their volume.
 pub(crate) static STOPS: Count = Count::new();
 /// Processes that were killed.
 pub(crate) static KILLS: Count = Count::new();
-/// Bits that were flipped, and files that were cut, one at a time.
+/// Bit flips and file truncations, injected one at a time.
 pub(crate) static FLIPS: Count = Count::new();
-/// Steps of a volume that failed, one at a time.
+/// Failed volume operations, injected one at a time.
 pub(crate) static FAULTS: Count = Count::new();

@@ -1,6 +1,5 @@
-//! Points 14 to 16, of kv: flipped bits, files that are cut, missing, or of yesterday. The whole
-//! shard is refused with its path, or serves what was sent; never a wrong batch, never less than
-//! what was acknowledged.
+//! Guarantees 14 to 16 for the kv layout: flipped bits, and truncated, missing or stale files. The
+//! shard is either rejected with its path or serves exactly the acknowledged data.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -21,7 +20,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-/// A store that was closed, or killed behind its last answer.
+/// Creates a store that was closed cleanly, or killed after its last acknowledgement.
 async fn written(killed: bool) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     if killed {
@@ -36,7 +35,8 @@ async fn written(killed: bool) -> tempfile::TempDir {
     dir
 }
 
-/// What became of a damaged store, as a process of its own finds it.
+/// Opens the store in a child process. Returns whether it was rejected; otherwise it must be
+/// intact.
 fn judge(dir: &Path, what: &str) -> bool {
     counts::FLIPS.add(1);
     let said = start("judge", LAYOUT, dir, 0).line();
@@ -67,7 +67,7 @@ fn files(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
         .collect()
 }
 
-/// Seeded bits of every file are flipped, one at a time.
+/// Flips seeded bits in every file, one at a time.
 pub(crate) async fn flips(_: Layout) {
     let mut random = fastrand::Rng::with_seed(15);
     let mut refusals = 0;
@@ -75,7 +75,7 @@ pub(crate) async fn flips(_: Layout) {
         let from = written(killed).await;
         let files = files(from.path());
         for n in 0..full_or(1000, 50) {
-            // Every third in one of the small files.
+            // Every third flip goes to one of the small files.
             let small = n % 3 == 0;
             let of: Vec<_> = files
                 .iter()
@@ -83,7 +83,7 @@ pub(crate) async fn flips(_: Layout) {
                 .collect();
             let (path, bytes) = of[random.usize(0..of.len())];
             let mut at = random.usize(0..bytes.len());
-            // Most of the large file is empty; a bit there is worth less.
+            // Most of the large file is zero padding, where a flip tests little.
             while bytes[at] == 0 {
                 at = random.usize(0..bytes.len());
             }
@@ -99,7 +99,7 @@ pub(crate) async fn flips(_: Layout) {
     println!("15 kv: {refusals} flips refused, the others changed nothing");
 }
 
-/// Files cut at seeded lengths, gone, empty, or as they were before more was acknowledged.
+/// Truncates files at seeded lengths, deletes them, or replaces the database with a stale copy.
 pub(crate) async fn cuts_and_losses(_: Layout) {
     let mut random = fastrand::Rng::with_seed(14);
     for killed in [false, true] {
@@ -129,7 +129,7 @@ pub(crate) async fn cuts_and_losses(_: Layout) {
     yesterday().await;
 }
 
-/// A database of before the last acknowledged rounds is known by the file that counts them.
+/// The commit count in `kv/rounds` exposes a database that lacks acknowledged commits.
 async fn yesterday() {
     let dir = tempfile::tempdir().unwrap();
     let store = stores::open(LAYOUT, dir.path(), 1).await;

@@ -1,6 +1,5 @@
-//! Point 17: every step that a store asks of its volume fails once, while logs are made, appended
-//! to, compacted, trimmed, deleted and opened again. sled's own calls are not among them: it opens
-//! its files itself.
+//! Guarantee 17: each volume operation fails once while logs are created, appended to, compacted,
+//! trimmed, deleted and reopened. sled's I/O is not covered, because sled opens its own files.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -25,13 +24,12 @@ const FAULTS: [StepFault; 4] = [
     StepFault::ReadOnly,
     StepFault::TooManyOpenFiles,
 ];
-/// Steps that fail side by side, each in a store of its own.
+/// Steps tested concurrently, each in its own store.
 const AT_ONCE: usize = 4;
-/// Between two tries.
 const PACE: Duration = Duration::from_millis(20);
 /// Batches of the log that is compacted.
 const BATCHES: i64 = 8;
-/// Where it begins in the end.
+/// Start offset of that log after the trim.
 const START: i64 = 2;
 /// The log of a topic that is deleted.
 const OTHER: LogId = LogId {
@@ -39,10 +37,10 @@ const OTHER: LogId = LogId {
     partition: 0,
 };
 
-/// How a step fails: with what, and whether it is done all the same.
+/// The fault, and whether the operation takes effect before it fails.
 type How = (StepFault, bool);
 
-/// A broker that does again what failed, as one does.
+/// Retries failed store operations as a broker does.
 struct Broker {
     store: Arc<dyn LogStore>,
     instance: u64,
@@ -50,7 +48,7 @@ struct Broker {
 }
 
 impl Broker {
-    /// Soon it leaves the store some time: what failed may be being put right behind its answers.
+    /// Counts a retry. After ten it sleeps, because the store may be recovering in the background.
     async fn tried(&mut self, error: &StoreError) {
         self.tries += 1;
         assert!(self.tries < 1_000, "it does not go on: {error:?}");
@@ -66,7 +64,7 @@ impl Broker {
         }
     }
 
-    /// Opens the shard again where it went offline.
+    /// Reopens the shard if it went offline.
     async fn failed(&mut self, error: &StoreError) {
         self.tried(error).await;
         match error {
@@ -78,7 +76,7 @@ impl Broker {
         }
     }
 
-    /// Does `work` until it is done.
+    /// Retries `work` until it succeeds.
     async fn until<T>(
         &mut self,
         work: impl AsyncFn(&Arc<dyn LogStore>) -> Result<T, StoreError>,
@@ -91,7 +89,7 @@ impl Broker {
         }
     }
 
-    /// Appends one batch, once: after an unknown outcome the log's end tells.
+    /// Appends one batch exactly once. After an error, the end offset shows whether it was stored.
     async fn append(&mut self, partition: u32, end: i64) {
         loop {
             let sent = self
@@ -127,7 +125,7 @@ impl Broker {
     }
 }
 
-/// The life of a store in which one step fails; whether that step came.
+/// Runs the workload with a fault at `step`. Returns whether that step was reached.
 async fn live(layout: Layout, step: u64, (fault, behind): How) -> bool {
     let dir = tempfile::tempdir().unwrap();
     let gate = GateVolume::new(
@@ -161,7 +159,7 @@ async fn live(layout: Layout, step: u64, (fault, behind): How) -> bool {
     broker
         .until(async |store| store.delete(OTHER.topic).await)
         .await;
-    // Opened again where it is open.
+    // Reopen the shard while it is open.
     broker.instance += 1;
     broker.open().await;
     broker.append(1, 1).await;
@@ -174,7 +172,7 @@ async fn live(layout: Layout, step: u64, (fault, behind): How) -> bool {
     if gate.has_come() {
         holds(&broker.store, &what).await;
     }
-    // A failed close is a kill.
+    // A failed close is equivalent to a kill.
     broker.store.close().await.ok();
     let came = gate.has_come();
     drop(broker);
@@ -182,11 +180,11 @@ async fn live(layout: Layout, step: u64, (fault, behind): How) -> bool {
     came
 }
 
-/// What was acknowledged is there, what was to go is gone.
+/// Asserts that acknowledged data is present and that removed data is gone.
 async fn holds(store: &Arc<dyn LogStore>, what: &str) {
     let (bounds, gone) = stores::check_thirds(store, 0).await.unwrap();
     assert_eq!((bounds.start, bounds.end), (START, BATCHES), "{what}");
-    // Of 2 to 7 are left 3, 6 and the last one.
+    // Of offsets 2 to 7, compaction keeps 3, 6 and the last one.
     assert_eq!(gone, 3, "{what}");
     let bounds = stores::check(store, 1).await.unwrap();
     assert_eq!((bounds.start, bounds.end), (0, 2), "{what}");
@@ -199,7 +197,7 @@ async fn after(layout: Layout, dir: &Path, what: &str) {
     stores::close(store).await;
 }
 
-/// How a step is to fail, one after the other.
+/// The faults to inject at `step`: all eight at full size, otherwise two.
 fn hows(step: usize) -> Vec<How> {
     let fault = |n: usize| FAULTS[n % FAULTS.len()];
     if full() {
@@ -211,7 +209,7 @@ fn hows(step: usize) -> Vec<How> {
     }
 }
 
-/// Nothing that was acknowledged is lost, and the store goes on, whichever step fails, and how.
+/// No fault at any step loses acknowledged data or stops the store permanently.
 pub(crate) async fn every_step_fails_once(layout: Layout) {
     let mut failures = 0;
     for first in (0..).step_by(AT_ONCE) {

@@ -1,5 +1,5 @@
-//! Points 17 and 31, of kv: syncs that fail, a disk that is full, a take-over between the sync and
-//! the answer. The journal's are in `tests/recovery`.
+//! Guarantees 17 and 31: failed syncs, a full disk, and a takeover between sync and response. The
+//! journal has further tests in `tests/recovery`.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -27,8 +27,8 @@ async fn gated(layout: Layout, dir: &Path) -> (GateVolume, Arc<dyn LogStore>) {
     (gate, store)
 }
 
-/// A failed sync is no success, and ends the shard; opened again, it has what was acknowledged. A
-/// full disk refuses appends, not trims, and is over when there is room.
+/// A failed sync returns an error and takes the shard offline; acknowledged data survives the
+/// reopen. A full disk rejects appends until space returns, but allows trims.
 pub(crate) async fn failing_syncs_and_a_full_disk(layout: Layout) {
     let dir = tempfile::tempdir().unwrap();
     let (gate, store) = gated(layout, dir.path()).await;
@@ -66,7 +66,7 @@ pub(crate) async fn failing_syncs_and_a_full_disk(layout: Layout) {
     let bounds = stores::check(&store, 0).await.unwrap();
     assert_eq!((bounds.start, bounds.end), (3, end + 1));
     stores::close(store).await;
-    // A process that could not sync what it found does not believe what the page cache has.
+    // If the sync during recovery fails, the next recovery must not trust the page cache.
     let gate = GateVolume::new(
         Arc::new(PosixVolume::open(dir.path()).unwrap()),
         Arc::default(),
@@ -94,8 +94,8 @@ impl Random for Seeded {
     }
 }
 
-/// Another owner claims the shard when a round is durable and not answered: no success is told,
-/// and the next owner finds the group or not, never half.
+/// Another owner claims the shard after a commit is durable but before it is acknowledged. The old
+/// owner reports no success, and the next owner finds all or none of the operation group.
 pub(crate) async fn fenced_between_sync_and_answer(layout: Layout) {
     let dir = tempfile::tempdir().unwrap();
     let (gate, store) = gated(layout, dir.path()).await;
@@ -125,7 +125,7 @@ pub(crate) async fn fenced_between_sync_and_answer(layout: Layout) {
     let behind = store.submit(vec![stores::append(0, 6)]).await;
     assert_eq!(behind, Err(StoreError::Fenced));
     if layout == Layout::Journal {
-        // Another machine's index.
+        // The next owner runs on another machine, with its own index.
         let index = dir.path().join("index");
         fs::rename(index, dir.path().join("elsewhere")).unwrap();
     }

@@ -1,13 +1,13 @@
-//! Points 8, 12 and 18 by processes: killed in the middle of pipelined appends, groups over several
-//! logs, trims, and compaction.
+//! Guarantees 8, 12 and 18: real processes are killed during pipelined appends, multi-log operation
+//! groups, trims and compaction.
 
 use store_adapter::conformance::full_or;
 
 use crate::process::{COMPACTED, SINGLE, Store, TOGETHER, start};
 use crate::stores::{self, Layout};
 
-/// Everything that a killed process showed or acknowledged is there, trims too, of a group over
-/// three logs all or nothing, and of the log that was being compacted all that stays.
+/// Every append and trim that a killed process exposed or acknowledged survives. A group over three
+/// logs is atomic, and the compacted log has every batch that the filter keeps.
 pub(crate) async fn killed_processes(layout: Layout) {
     let dir = tempfile::tempdir().unwrap();
     let mut random = fastrand::Rng::with_seed(layout as u64);
@@ -20,7 +20,7 @@ pub(crate) async fn killed_processes(layout: Layout) {
         if round % 10 > 0 {
             assert_eq!(child.line().as_deref(), Some("ready"), "round {round}");
             if round % 3 == 0 {
-                // In others it may not come to that.
+                // Other iterations may kill the child before it completes a compaction.
                 child.await_line("compacted");
                 compacted += 1;
             }
@@ -44,7 +44,7 @@ pub(crate) async fn killed_processes(layout: Layout) {
         let mut together = Vec::new();
         for partition in SINGLE.chain(TOGETHER) {
             if store.bounds(stores::log(partition)).is_none() {
-                // Killed before it was made.
+                // The child was killed before it created this log.
                 assert!(acked.is_empty());
                 continue;
             }
@@ -79,7 +79,7 @@ pub(crate) async fn killed_processes(layout: Layout) {
     assert!(compacted > 10 && all_gone > 0, "{compacted}");
 }
 
-/// What is kept stays small, so that the rounds do.
+/// Trims every log, to keep the iterations fast.
 async fn trim(store: &Store) {
     for partition in SINGLE.chain(TOGETHER) {
         if let Some(bounds) = store.bounds(stores::log(partition)) {

@@ -1,5 +1,5 @@
-//! The store suite over every adapter of this crate: one line for every point of the list in
-//! `docs/store-conformance.md`, one column for every adapter.
+//! Runs the conformance suite on every store of this crate. A *point* is a numbered guarantee in
+//! `docs/store-conformance.md`. The result table has one row per test and one column per store.
 //!
 //! The usual libtest arguments apply. A filter matches a test's name or its label, such as
 //! `12 killed_processes sled:`. Cases that an adapter omits are reported as ignored.
@@ -46,11 +46,11 @@ use tokio::runtime::Runtime;
 use self::adapters::ADAPTERS;
 use self::stores::Layout;
 
-/// Tests that take longer say so.
+/// Tests slower than this print their duration.
 const SLOW: Duration = Duration::from_secs(3);
 /// Default for `--test-threads`.
 const SIDE_BY_SIDE: usize = 4;
-/// Tests with limits of time, which count at full size: there each runs by itself, behind all.
+/// Tests with time limits. At full size the limits are enforced, so these run last and alone.
 const TIMED: [&str; 3] = ["a_thousand_logs", "opening_time", "speed"];
 /// Name of the test that compares the suite with its documentation.
 const DOCS_TEST: &str = "conformance::documentation";
@@ -70,10 +70,10 @@ enum Work {
     Layout(Layout, OfLayout),
 }
 
-/// A point that needs a directory, processes or damage.
+/// A test that needs a directory, child processes or corrupt files.
 type OfLayout = fn(Layout) -> Pin<Box<dyn Future<Output = ()>>>;
 
-/// The points that need more than a harness, by number, and what runs them.
+/// The tests that need more than a harness: guarantee number, name, layouts and function.
 fn of_layouts() -> Vec<(u8, &'static str, &'static [Layout], OfLayout)> {
     macro_rules! points {
         ($($number:literal $module:ident::$name:ident $layouts:expr,)*) => {
@@ -104,12 +104,12 @@ fn of_layouts() -> Vec<(u8, &'static str, &'static [Layout], OfLayout)> {
     ]
 }
 
-/// What was found, by line and column.
+/// Results by row and column.
 type Outcomes = BTreeMap<(u8, &'static str), Vec<Option<bool>>>;
 
 fn cases() -> Vec<Case> {
     let mut cases = Vec::new();
-    // These first: they take longest.
+    // These go first because they take longest.
     for (number, name, layouts, run) in of_layouts() {
         for column in 0..ADAPTERS.len() {
             let mut layouts = layouts.iter().copied();
@@ -145,7 +145,7 @@ impl Case {
         )
     }
 
-    /// Its name among tests.
+    /// The libtest name of this case.
     fn test(&self) -> String {
         let adapter = ADAPTERS[self.adapter].name;
         let words = adapter.split(|letter: char| !letter.is_ascii_alphanumeric());
@@ -308,7 +308,7 @@ fn check_documentation() -> Result<(), Failed> {
     }
 }
 
-/// What the list in the documentation and this suite do not have in common.
+/// Lists the differences between the documentation and this suite.
 fn undocumented() -> Vec<String> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let list = fs::read_to_string(root.join("../docs/store-conformance.md")).unwrap();
@@ -332,7 +332,7 @@ fn undocumented() -> Vec<String> {
             wrong.push(format!("point {number} does not name {name}"));
         }
     }
-    // Functions that are named with a file are in it.
+    // A test that the page lists with a file name must be defined in that file.
     for line in list.lines() {
         let words: Vec<&str> = line.split('`').collect();
         for pair in words.windows(2) {

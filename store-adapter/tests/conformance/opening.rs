@@ -1,4 +1,4 @@
-//! Points 25 to 28: many logs, other processes, newer formats, large stores.
+//! Guarantees 25 to 28: many logs, other processes, newer formats, large stores.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -12,7 +12,7 @@ use store_adapter::store::StoreError;
 use crate::process::start;
 use crate::stores::{self, Layout, SHARD};
 
-/// 25: a store with a thousand logs opens with few handles and little memory.
+/// Guarantee 25: a store with a thousand logs opens with few file descriptors and little memory.
 pub(crate) async fn a_thousand_logs(layout: Layout) {
     let dir = tempfile::tempdir().unwrap();
     let store = stores::open(layout, dir.path(), 1).await;
@@ -47,7 +47,7 @@ pub(crate) async fn a_thousand_logs(layout: Layout) {
     assert!(!full() || millis < 2000, "{millis} ms");
 }
 
-/// Memory is bounded whatever is in the store.
+/// Memory use is bounded regardless of the amount of stored data.
 pub(crate) async fn memory_behind_many_batches(layout: Layout) {
     let dir = tempfile::tempdir().unwrap();
     let mib = full_or(1024, 384);
@@ -65,8 +65,8 @@ pub(crate) async fn memory_behind_many_batches(layout: Layout) {
     assert!(kib < most << 10, "{kib} KiB");
 }
 
-/// 26: another process with a higher owner takes the shard, and the first one is fenced; with a
-/// lower one it is refused. A lock that nobody gives up is told as such.
+/// Guarantee 26: a second process with a higher owner epoch fences the first, and one with a lower
+/// epoch is rejected. A lock that is never released produces a clear error.
 pub(crate) async fn a_second_process(layout: Layout) {
     let dir = tempfile::tempdir().unwrap();
     let store = stores::open(layout, dir.path(), 5).await;
@@ -74,7 +74,7 @@ pub(crate) async fn a_second_process(layout: Layout) {
     store.submit(vec![stores::append(0, 0)]).await.unwrap();
     let said = start("open", layout, dir.path(), 4).line().unwrap();
     match layout {
-        // It shares the index, which is looked at first.
+        // The processes share the index, whose lock is checked first.
         Layout::Journal => assert!(said.contains("in use by another process"), "{said}"),
         Layout::Kv => assert_eq!(
             said,
@@ -83,7 +83,7 @@ pub(crate) async fn a_second_process(layout: Layout) {
     }
     store.submit(vec![stores::append(0, 1)]).await.unwrap();
     if layout == Layout::Journal {
-        // Another machine's index.
+        // The next owner runs on another machine, with its own index.
         let index = dir.path().join("index");
         fs::rename(&index, dir.path().join("elsewhere")).unwrap();
     }
@@ -118,8 +118,8 @@ fn contents(dir: &Path) -> Vec<(std::path::PathBuf, Vec<u8>)> {
         .collect()
 }
 
-/// 27, of kv: a format that is newer than ours is refused, and nothing is touched. A shard of the
-/// other layout likewise.
+/// Guarantee 27: a shard of the other layout, or of a newer kv format, is rejected and left
+/// unmodified.
 pub(crate) async fn a_newer_format(layout: Layout) {
     let dir = tempfile::tempdir().unwrap();
     let store = stores::open(layout, dir.path(), 1).await;
@@ -159,7 +159,7 @@ pub(crate) async fn a_newer_format(layout: Layout) {
     stores::close(store).await;
 }
 
-/// 28: how long a large store takes to open, behind a close and behind a kill.
+/// Guarantee 28: the time to open a large store after a clean shutdown and after a kill.
 pub(crate) async fn opening_time(layout: Layout) {
     let dir = tempfile::tempdir().unwrap();
     let clock = Env::real().clock;

@@ -1,5 +1,4 @@
-//! Processes of this binary: they are killed, looked at from outside, and may hang or end as they
-//! like.
+//! Child processes of this binary, which tests can kill or measure, and which may hang or crash.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -13,17 +12,17 @@ use store_adapter::store::{Commit, LogStore, Op, StoreError};
 use crate::counts;
 use crate::stores::{self, Layout};
 
-/// What a child is told, as `<work> <layout> <directory> <number>`.
+/// Environment variable with a child's task: `<work> <layout> <directory> <number>`.
 const VARIABLE: &str = "FENCEPOST_CONFORMANCE_CHILD";
-/// The log that is compacted, one of those that are written one by one.
+/// The compacted log, which is one of `SINGLE`.
 pub(crate) const COMPACTED: u32 = 0;
-/// Logs that are written one by one, and those that groups write together.
+/// Logs that are written individually, and logs that are written together in operation groups.
 pub(crate) const SINGLE: std::ops::Range<u32> = 0..3;
 pub(crate) const TOGETHER: std::ops::Range<u32> = 3..6;
-/// Groups on their way.
+/// Maximum operation groups in flight.
 const IN_FLIGHT: usize = 8;
 
-/// A running child; killed with its handle.
+/// A running child, killed on drop.
 pub(crate) struct Running {
     child: Child,
     lines: std::io::Lines<BufReader<std::process::ChildStdout>>,
@@ -44,12 +43,12 @@ pub(crate) fn start(work: &str, layout: Layout, dir: &Path, number: u64) -> Runn
 }
 
 impl Running {
-    /// The next line that it says; `None` at its end.
+    /// Returns the child's next output line, or `None` after it exits.
     pub(crate) fn line(&mut self) -> Option<String> {
         self.lines.next().and_then(Result::ok)
     }
 
-    /// Awaits that it says so.
+    /// Waits until the child prints `wanted`.
     pub(crate) fn await_line(&mut self, wanted: &str) {
         loop {
             let line = self.line();
@@ -60,7 +59,7 @@ impl Running {
         }
     }
 
-    /// Kills it; returns what it had said.
+    /// Kills the child and returns its unread output.
     pub(crate) fn kill(mut self) -> Vec<String> {
         self.child.kill().unwrap();
         counts::KILLS.add(1);
@@ -72,13 +71,13 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // It may have ended.
+        // The child may already have exited.
         self.child.kill().unwrap_or_default();
         self.child.wait().ok();
     }
 }
 
-/// Does what this process was told as a child; whether it is one.
+/// If this process is a child, runs its task and returns `true`.
 pub(crate) fn run_child() -> bool {
     let Ok(told) = std::env::var(VARIABLE) else {
         return false;
@@ -115,13 +114,13 @@ pub(crate) fn run_child() -> bool {
 
 fn say(line: &str) {
     let mut out = std::io::stdout().lock();
-    // One write, so that whoever reads sees whole lines or a torn last one.
+    // A single write ensures that only the last line can be torn.
     out.write_all(format!("{line}\n").as_bytes()).unwrap();
     out.flush().unwrap();
 }
 
-/// Appends, to one log or to three together, trims and compacts, until it is killed; says what is
-/// acknowledged.
+/// Appends to one log or to three together, trims and compacts, until killed. Prints the bounds of
+/// each log after every acknowledgement.
 async fn write(layout: Layout, dir: &Path, instance: u64) {
     let store = stores::open(layout, dir, instance).await;
     for partition in SINGLE.chain(TOGETHER) {
@@ -137,7 +136,7 @@ async fn write(layout: Layout, dir: &Path, instance: u64) {
         if compacting.is_finished() && random.u8(..8) == 0 {
             let (store, end) = (Arc::clone(&store), bounds(COMPACTED).end);
             compacting = tokio::spawn(async move {
-                // One that fails, and how far one came, is looked at when this process is gone.
+                // The parent checks the result of a failed or partial compaction after the kill.
                 let done = store.rewrite(stores::thirds(COMPACTED, end - 1)).await;
                 if done.is_ok_and(|done| done.bytes_after < done.bytes_before) {
                     say("compacted");
@@ -146,7 +145,7 @@ async fn write(layout: Layout, dir: &Path, instance: u64) {
         }
         let ops: Vec<Op> = match random.u32(0..10) {
             0 => {
-                // What compaction leaves stays, to be looked at.
+                // The compacted log is not trimmed, so that the parent can check it.
                 let partition = random.u32(COMPACTED + 1..SINGLE.end);
                 let end = bounds(partition).end;
                 vec![stores::trim(partition, (end - 20).max(0))]
@@ -169,7 +168,7 @@ async fn write(layout: Layout, dir: &Path, instance: u64) {
             && let Some(commit) = waiting.pop_front()
         {
             commit.await.unwrap();
-            // Everything that is shown counts, not only what was waited for.
+            // Report all visible offsets, not only those of the awaited commit.
             let shown = SINGLE.chain(TOGETHER).map(|log| {
                 let bounds = bounds(log);
                 format!("{} {}", bounds.start, bounds.end)
@@ -179,10 +178,10 @@ async fn write(layout: Layout, dir: &Path, instance: u64) {
     }
 }
 
-/// Batches of each log of a filled store, and where they start.
+/// Start and end offset of each log after `fill`.
 pub(crate) const FILLED: std::ops::Range<i64> = 10..40;
 
-/// Writes a small store; it is open.
+/// Writes a small store and returns it open.
 pub(crate) async fn fill(layout: Layout, dir: &Path, instance: u64) -> Store {
     let store = stores::open(layout, dir, instance).await;
     for partition in SINGLE {
@@ -207,7 +206,7 @@ async fn grow(layout: Layout, dir: &Path, instance: u64) {
     }
 }
 
-/// Opens a store with many logs and says what that took.
+/// Opens a store with many logs. Prints the log count, time, file descriptors and memory.
 async fn many(layout: Layout, dir: &Path, instance: u64) {
     let clock = store_adapter::runtime::Env::real().clock;
     let began = clock.monotonic();
@@ -220,7 +219,7 @@ async fn many(layout: Layout, dir: &Path, instance: u64) {
     stores::close(store).await;
 }
 
-/// Writes and reads so many MiB, and says how much memory is in use then.
+/// Writes and reads `mib` MiB, then prints the resident memory.
 async fn much(layout: Layout, dir: &Path, mib: u64) {
     let store = stores::open(layout, dir, 1).await;
     stores::add(&store, 0).await;
@@ -242,7 +241,7 @@ async fn much(layout: Layout, dir: &Path, mib: u64) {
     stores::close(store).await;
 }
 
-/// Memory of this process that is in use.
+/// Resident memory of this process.
 fn resident_kib() -> String {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let resident = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
@@ -250,7 +249,7 @@ fn resident_kib() -> String {
     kib.to_owned()
 }
 
-/// Opens the shard and says whether that went.
+/// Opens the shard and describes the outcome.
 async fn opened(layout: Layout, dir: &Path, instance: u64) -> String {
     let store = stores::store(layout, dir);
     match stores::try_open(&store, instance).await {
@@ -263,7 +262,7 @@ async fn opened(layout: Layout, dir: &Path, instance: u64) -> String {
     }
 }
 
-/// Opens a damaged store and says what became of each log.
+/// Opens a possibly corrupt store. Returns the bounds of each log, or the error.
 async fn judge(layout: Layout, dir: &Path) -> String {
     let store = stores::store(layout, dir);
     if let Err(error) = stores::try_open(&store, 1000).await {
@@ -286,7 +285,7 @@ fn refused(error: &StoreError) -> String {
     }
 }
 
-/// Waits for what comes by itself, and fails when it does not come for very long.
+/// Polls a condition, and panics after two minutes.
 pub(crate) async fn eventually(what: &str, mut is: impl FnMut() -> bool) {
     let clock = store_adapter::runtime::Env::real().clock;
     let until = clock.monotonic() + Duration::from_mins(2);

@@ -1,4 +1,4 @@
-//! Point 19: space that trims and deletions give back.
+//! Guarantee 19: trims and deletions reclaim disk space.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,8 +14,8 @@ use crate::stores::{self, Layout, SEGMENT_BYTES};
 
 const BATCH: usize = 256 << 10;
 
-/// Eight times of what is live is written, with trims; in the end the disk has at most so many
-/// times what is live and two segments. Deleted, next to nothing of it.
+/// Writes eight times the live data, with trims. Disk usage must end within a fixed multiple of the
+/// live data plus two segments, and must drop further when the topic is deleted.
 pub(crate) async fn space(layout: Layout) {
     let dir = tempfile::tempdir().unwrap();
     let counters: Arc<JournalCounters> = Arc::default();
@@ -30,7 +30,7 @@ pub(crate) async fn space(layout: Layout) {
     let batches = i64::try_from(live / BATCH as u64).unwrap();
     let batch = batch_of(1, BATCH, 0, 9);
     let mut end = 0;
-    // Writes an eighth of what is live, and trims to that.
+    // Writes an eighth of the live size, trimming the log to the live size.
     let mut write = async || {
         for _ in 0..batches / 64 {
             let commits = (end..end + 8).map(|base| {
@@ -53,7 +53,7 @@ pub(crate) async fn space(layout: Layout) {
         Layout::Kv => (16 << 20, 35),
     };
     let allowed = live * times_10 / 10 + 2 * segment;
-    // The journal gives space back by itself, sled when more is written.
+    // The journal reclaims space in the background; sled does so only on further writes.
     for _ in 0..16 {
         if layout == Layout::Kv && stores::disk_bytes(dir.path()) > allowed {
             write().await;
@@ -80,12 +80,12 @@ pub(crate) async fn space(layout: Layout) {
     delete(layout, dir.path(), store).await;
 }
 
-/// What was deleted is gone, also behind a close; the journal gives its space back.
+/// A deleted topic stays deleted after a reopen, and the journal reclaims its space.
 async fn delete(layout: Layout, dir: &Path, store: Arc<dyn LogStore>) {
     store.delete(stores::log(0).topic).await.unwrap();
     assert_eq!(store.bounds(stores::log(0)), None);
     if layout == Layout::Journal {
-        // sled uses what it has again, and shortens its file only at its end.
+        // sled is exempt: it reuses free space, and can shrink its file only at the end.
         let most = 4 * SEGMENT_BYTES;
         eventually("the space of what was deleted", || {
             stores::disk_bytes(&dir.join("__store")) <= most

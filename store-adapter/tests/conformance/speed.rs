@@ -1,5 +1,5 @@
-//! Points 11 and 30 as figures: appends and bytes a second, and bytes written for one. A report,
-//! but for the bytes.
+//! Guarantees 11 and 30: append rate, throughput and write amplification. The rates are enforced
+//! only at full size.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,11 +11,11 @@ use store_adapter::volume::PosixVolume;
 
 use crate::stores::{self, Layout};
 
-/// Appenders that wait for their answers.
+/// Concurrent appends in flight.
 const APPENDERS: u32 = 256;
 const LOGS: u32 = 16;
 
-/// Durable appends with 256 of them on their way.
+/// Measures durable appends with 256 in flight.
 pub(crate) async fn speed(layout: Layout) {
     let small = run(layout, 1 << 10, full_or(200_000, 20_000)).await;
     let large = run(layout, 16 << 10, full_or(32_768, 4096)).await;
@@ -32,7 +32,7 @@ pub(crate) async fn speed(layout: Layout) {
     assert!(!full() || (small.0 >= 20_000.0 && large.0 * 16.384e-3 >= 200.0));
 }
 
-/// Appends a second, and bytes written for one.
+/// Returns appends per second and write amplification.
 #[allow(clippy::cast_precision_loss, reason = "figures for people")]
 async fn run(layout: Layout, bytes: usize, appends: u32) -> (f64, f64) {
     let dir = tempfile::tempdir().unwrap();

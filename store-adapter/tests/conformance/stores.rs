@@ -1,5 +1,5 @@
-//! Stores in a directory, as a broker has them: what the points open, fill and look into that need
-//! processes, damage or figures.
+//! Helpers that open, fill and verify stores in a real directory, for the tests that need
+//! processes, corrupt files or measurements.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -22,7 +22,7 @@ use uuid::Uuid;
 pub(crate) const SHARD: ShardId = ShardId(0);
 pub(crate) const EPOCH: LeaderEpoch = LeaderEpoch(1);
 
-/// What lies in the directory.
+/// The on-disk layout of a store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Layout {
     Journal,
@@ -96,7 +96,7 @@ pub(crate) async fn open(layout: Layout, dir: &Path, instance: u64) -> Arc<dyn L
                 assert_eq!(info.damaged, []);
                 return store;
             }
-            // The store before may take long to let its locks go on a machine that is busy.
+            // On a busy machine, the previous store can be slow to release its locks.
             Err(StoreError::Offline(why)) if why.contains("in use by another process") => {}
             Err(error) => panic!("{error}"),
         }
@@ -104,7 +104,7 @@ pub(crate) async fn open(layout: Layout, dir: &Path, instance: u64) -> Arc<dyn L
     panic!("{}: its locks are never let go", dir.display());
 }
 
-/// Closes a store and lets its index go.
+/// Closes a store and releases its index.
 pub(crate) async fn close(store: Arc<dyn LogStore>) {
     store.close().await.unwrap();
 }
@@ -121,7 +121,7 @@ pub(crate) async fn add(store: &Arc<dyn LogStore>, partition: u32) {
     store.acquire(log(partition), EPOCH).await.unwrap();
 }
 
-/// The batch that every run writes at an offset of a log: one record.
+/// The deterministic one-record batch for an offset of a log.
 pub(crate) fn batch_at(partition: u32, offset: i64) -> Batch {
     let both = (u64::from(partition) << 40) | offset.cast_unsigned();
     let mixed = both.wrapping_mul(0x9e37_79b9_7f4a_7c15);
@@ -178,7 +178,7 @@ pub(crate) async fn read_all(
     Ok(all)
 }
 
-/// Whether the log holds what runs write, from its start to its end.
+/// Asserts that the log holds the batch from `batch_at` at every offset.
 pub(crate) async fn check(store: &Arc<dyn LogStore>, partition: u32) -> Result<Bounds, StoreError> {
     let bounds = store.bounds(log(partition)).ok_or(StoreError::NotFound)?;
     let found = read_all(store, partition).await?;
@@ -218,7 +218,7 @@ impl Sieve for Thirds {
     }
 }
 
-/// Compaction of a log up to an offset that leaves every third batch.
+/// A compaction request that keeps every third batch below `upto`.
 pub(crate) fn thirds(partition: u32, upto: i64) -> Rewrite {
     Rewrite {
         log: log(partition),
@@ -230,9 +230,9 @@ pub(crate) fn thirds(partition: u32, upto: i64) -> Rewrite {
     }
 }
 
-/// As [`check`], of a log of which [`thirds`] may have got anywhere: what it keeps is there, the
-/// others are as they were sent or gone, and every offset has a batch that answers for it. Also how
-/// many are gone.
+/// Like [`check`], for a log that [`thirds`] may have partly compacted. Retained batches must be
+/// present, the others intact or removed, and every offset covered by a batch. Also returns the
+/// number of removed batches.
 pub(crate) async fn check_thirds(
     store: &Arc<dyn LogStore>,
     partition: u32,
@@ -258,7 +258,7 @@ pub(crate) async fn check_thirds(
     let gone: Vec<i64> = (bounds.start..bounds.end)
         .filter(|offset| !there.contains(offset))
         .collect();
-    // The last batch of a log stays, whatever is asked.
+    // The last batch of a log is always kept, whatever the filter decides.
     let wrong = gone
         .iter()
         .find(|offset| Thirds::keeps(**offset) || **offset == bounds.end - 1);
@@ -288,7 +288,7 @@ pub(crate) fn files(dir: &Path) -> Vec<PathBuf> {
 /// Bytes that the files below `dir` take on the disk.
 pub(crate) fn disk_bytes(dir: &Path) -> u64 {
     let blocks = files(dir).into_iter().map(|path| {
-        // One may go while they are counted.
+        // A file may be deleted during the count.
         fs::metadata(path).map_or(0, |found| found.blocks() * 512)
     });
     blocks.sum()

@@ -1,4 +1,4 @@
-//! The catalogue with which a file begins: one copy of it is damaged, or a part of both.
+//! Corruption of the checkpoint, the catalog of logs that starts each journal file in two copies.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ pub(crate) fn newest(files: &[(VolumePath, Vec<u8>)]) -> (usize, u64) {
     numbers.max_by_key(|(_, seq)| *seq).unwrap()
 }
 
-/// Where the frames of the round at `at` begin, and where it ends.
+/// Returns the frame positions and the end position of the commit that starts at `at`.
 fn round(file: &[u8], mut at: usize) -> (Vec<usize>, usize) {
     let mut frames = Vec::new();
     loop {
@@ -45,15 +45,14 @@ fn round(file: &[u8], mut at: usize) -> (Vec<usize>, usize) {
     }
 }
 
-/// Where the two checkpoints of a file lie.
+/// Byte ranges of a file's two checkpoints.
 pub(crate) fn checkpoints(file: &[u8]) -> [Range<usize>; 2] {
     let (_, first) = round(file, HEADER);
     let (_, second) = round(file, first);
     [HEADER..first, first..second]
 }
 
-/// Files before the newest one that were written anew have no catalogue, so the newest one has it
-/// twice.
+/// Rewritten files have no checkpoint, so the newest file holds two copies.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flipped_bit_in_a_checkpoint_takes_nothing() {
     let volume = MemoryVolume::new();
@@ -97,8 +96,8 @@ async fn a_flipped_bit_in_a_checkpoint_takes_nothing() {
     }
 }
 
-/// A catalogue of several parts of which one is lost is none: the logs of that part would be
-/// missing, as if they had been deleted.
+/// A checkpoint that lacks one of its parts must be ignored. Otherwise the logs in that part would
+/// appear deleted.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_catalogue_without_one_of_its_parts_is_replayed_from_before() {
     let volume = MemoryVolume::new();
@@ -113,7 +112,7 @@ async fn a_catalogue_without_one_of_its_parts_is_replayed_from_before() {
     let store = large();
     open(&store, 1).await.unwrap();
     add(&store, 0).await;
-    // What keeps the file in which all this stands.
+    // This live batch keeps the first file, which records the log creations, from being deleted.
     submit_sized(&store, 0, 0, 1, 300).await.unwrap();
     for partition in 1..LOGS {
         let name = format!("{partition:04000}");
@@ -142,7 +141,7 @@ async fn a_catalogue_without_one_of_its_parts_is_replayed_from_before() {
         let opened = store_on(&tree(&damaged).await, &Arc::new(MemoryIndex::new()));
         let info = open(&opened, 3).await.unwrap();
         assert_eq!(opened.list().await.unwrap().len(), all, "frame {frame}");
-        // Where the commit frames are lost it is not known what else was there.
+        // Without the commit frames, recovery cannot know what else was lost.
         assert!(info.damaged.is_empty() || frame == 2, "{:?}", info.damaged);
         let batches = read_all(&opened, 0).await.unwrap();
         assert_eq!(batches.len(), 2, "frame {frame}");

@@ -1,6 +1,5 @@
-//! The journals that fuzzing of recovery starts from: committed, and equal to what is written here.
-//! `UPDATE_CORPUS=1 scripts/test.sh only recovery corpus::` writes them
-//! anew.
+//! Checks that the committed seeds for fuzzing recovery match what the store writes.
+//! `UPDATE_CORPUS=1 scripts/test.sh only recovery corpus::` regenerates them.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -35,7 +34,7 @@ async fn pair(volume: &MemoryVolume) -> Pair {
     })
 }
 
-/// A journal that is being written; in the end one log may be trimmed, and the topic deleted.
+/// An active journal file, optionally ending with a trim and a topic deletion.
 async fn open_file(batches: i64, trim: bool, delete: bool) -> Pair {
     let volume = MemoryVolume::new();
     let store = store(&volume, config());
@@ -60,7 +59,7 @@ async fn open_file(batches: i64, trim: bool, delete: bool) -> Pair {
     pair(&volume).await
 }
 
-/// A closed file and the one behind it; `anew`, the first one without what a trim gave up.
+/// A closed file and its successor. With `anew`, the first is rewritten after a trim.
 async fn closed_file(anew: bool) -> Pair {
     let volume = MemoryVolume::new();
     let counters = Arc::new(JournalCounters::default());
@@ -78,7 +77,7 @@ async fn closed_file(anew: bool) -> Pair {
     for end in 0..end {
         submit(&store, 0, end, 1).await.unwrap();
     }
-    // Its footer is written behind the answers.
+    // The footer is written in the background.
     while !pair(&volume).await[0].ends_with(b"FPFOOT02") {
         tokio::task::yield_now().await;
     }

@@ -1,5 +1,5 @@
-//! Every step of the store fails once, in every way: nothing that was acknowledged is lost, and
-//! the store goes on.
+//! Each volume operation fails once with each fault. No acknowledged data is lost, and the store
+//! recovers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,7 +22,7 @@ const FAULTS: [StepFault; 4] = [
 /// Batches; six of them fill a file.
 const BATCHES: i64 = 16;
 
-/// Lets one step fail.
+/// Fails one step.
 #[derive(Debug)]
 struct Once {
     left: AtomicU64,
@@ -41,7 +41,7 @@ impl StepHook for Once {
     }
 }
 
-/// A broker that does again what failed, as one does.
+/// Retries failed store operations as a broker does.
 struct Broker {
     store: JournalStore,
     instance: u64,
@@ -61,7 +61,7 @@ impl Broker {
         }
     }
 
-    /// Does `work` until it is done; opens the shard again where it went offline.
+    /// Retries `work` until it succeeds, reopening the shard if it went offline.
     async fn until<T>(&mut self, work: impl AsyncFn(&JournalStore) -> Result<T, StoreError>) -> T {
         loop {
             let error = match work(&self.store).await {
@@ -79,7 +79,7 @@ impl Broker {
         }
     }
 
-    /// Appends one batch, once: after an unknown outcome the log's end tells.
+    /// Appends one batch exactly once. After an error, the end offset shows whether it was stored.
     async fn append(&mut self, partition: u32, end: i64) {
         loop {
             let sent = submit_sized(&self.store, partition, end, 1, 5_000).await;
@@ -115,16 +115,16 @@ const OTHER: LogId = LogId {
 
 /// Batches of the log that is trimmed.
 const FAST: i64 = 12;
-/// A batch of the slow log comes with every so many.
+/// The slow log gets one batch for this many batches of the fast log.
 const EACH: i64 = 3;
 
-/// Space is given back while the step of number `steps` fails: a trim, the deletion of a topic,
-/// files that are unlinked and files that are written anew. Whether the fault came.
+/// Fails step number `steps` while a trim and a topic deletion cause files to be unlinked and
+/// rewritten. Returns whether that step was reached.
 #[allow(clippy::too_many_lines, reason = "one story")]
 async fn give_back(steps: u64, outcome: StepOutcome) -> bool {
     let volume = MemoryVolume::new();
     let hook = Arc::new(Once {
-        // Not before the space is given back.
+        // Armed later, just before the trim.
         left: AtomicU64::new(u64::MAX),
         outcome,
         failed: Mutex::default(),
@@ -168,7 +168,7 @@ async fn give_back(steps: u64, outcome: StepOutcome) -> bool {
     broker
         .until(async |store| store.delete(OTHER.topic).await)
         .await;
-    // The closed files but the last hold nothing but the slow log; one that failed may be left.
+    // All closed files but the last hold only the slow log. A fault may prevent their rewrite.
     let failed = || hook.failed.lock().is_some();
     while counters.rewrites.load(Ordering::SeqCst) < 1 && !failed() {
         tokio::task::yield_now().await;
@@ -217,7 +217,7 @@ async fn every_step_of_giving_space_back_fails_once_and_nothing_is_lost() {
     assert!(failures > 150, "{failures}");
 }
 
-/// Whether the fault came.
+/// Runs the workload with a fault at step number `steps`. Returns whether that step was reached.
 async fn run(steps: u64, outcome: StepOutcome) -> bool {
     let volume = MemoryVolume::new();
     let hook = Arc::new(Once {
@@ -270,7 +270,7 @@ async fn run(steps: u64, outcome: StepOutcome) -> bool {
             .await;
         assert_eq!(all.len(), count, "step {steps}, {outcome:?}");
     }
-    // A failed close is a kill.
+    // A failed close is equivalent to a kill.
     broker.store.close().await.ok();
     for instance in [100, 101] {
         let taker = store_on(&volume, &Arc::new(MemoryIndex::new()));

@@ -16,16 +16,16 @@ use crate::support::{
     EPOCH, SHARD, add, files, log, open, read_all, store_on, submit, submit_sized,
 };
 
-/// Does to journal files what it is told to.
+/// Injects faults and delays into operations on journal files.
 #[derive(Debug, Default)]
 struct Faults {
-    /// What the next step of this kind on a journal file answers.
+    /// Outcome of the next operation of each kind on a journal file.
     next: Mutex<Vec<(StepOp, StepOutcome)>>,
-    /// Whether the claim checks wait.
+    /// Whether the next claim check blocks.
     hold_checks: AtomicBool,
-    /// Whether the next sync of a journal file waits, and then fails.
+    /// Whether the next sync blocks and then fails.
     hold_sync: AtomicBool,
-    /// A claim check waits.
+    /// Notified when a claim check or sync blocks.
     waits: Notify,
     go_on: Arc<Notify>,
 }
@@ -113,7 +113,7 @@ async fn a_failed_sync_is_uncertain_and_the_journal_goes_on_in_a_new_file() {
             .iter()
             .all(|stored| stored.bytes[80] == expected[0].bytes[80])
     );
-    // Neither a restart nor a power cut brings a failed round back.
+    // Neither a restart nor a power cut restores a failed commit.
     for seed in 0..5 {
         let taker = store_on(&volume, &empty());
         let info = open(&taker, 2 + seed).await.unwrap();
@@ -127,7 +127,7 @@ async fn a_failed_sync_is_uncertain_and_the_journal_goes_on_in_a_new_file() {
 async fn groups_queued_behind_a_failed_round_fail_too() {
     let (_, faults, store) = faulty().await;
     add(&store, 1).await;
-    // Held at its claim check, the first round lets the others queue up behind it.
+    // The first commit blocks at its claim check, so the others queue up after it.
     faults.hold_checks.store(true, Ordering::SeqCst);
     let first = submit(&store, 0, 0, 1);
     faults.waits.notified().await;
@@ -154,7 +154,7 @@ async fn a_shard_whose_file_cannot_be_left_is_offline_until_it_is_opened_again()
     let offline = submit(&store, 0, 1, 1).await;
     assert!(matches!(offline, Err(StoreError::Offline(_))));
     assert_eq!(store.bounds(log(0)), None);
-    // The same owner opens again: what the page cache holds of the failed round is not believed.
+    // The same owner reopens the shard and must ignore the failed commit in the page cache.
     open(&store, 1).await.unwrap();
     assert_eq!(store.bounds(log(0)).unwrap().end, 1);
     submit(&store, 0, 1, 2).await.unwrap();
@@ -165,13 +165,13 @@ async fn a_shard_whose_file_cannot_be_left_is_offline_until_it_is_opened_again()
     assert_eq!(read_all(&taker, 0).await.unwrap(), expected);
 }
 
-/// The file behind the one with the failed round says where that one ends, also when nothing else
-/// needs it any more.
+/// The next file's header records where the file with the failed commit ends. That file must be
+/// kept even when it has no live data.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shard_opened_again_by_its_process_keeps_what_tells_how_long_a_file_is() {
     let (volume, faults, store) = faulty().await;
     add(&store, 1).await;
-    // Nearly all of the file is needed, so that it is not written anew.
+    // Nearly all of the file is live, so it is not rewritten.
     submit_sized(&store, 0, 0, 1, 100_000).await.unwrap();
     faults.next(StepOp::SyncData, StepOutcome::Fail(StepFault::Io));
     faults.next(StepOp::CreateNew, StepOutcome::Fail(StepFault::ReadOnly));
@@ -180,7 +180,7 @@ async fn a_shard_opened_again_by_its_process_keeps_what_tells_how_long_a_file_is
     let offline = submit(&store, 0, 1, 1).await;
     assert!(matches!(offline, Err(StoreError::Offline(_))));
     open(&store, 1).await.unwrap();
-    // Only the other log is in the file behind it, and goes with the next one.
+    // The next file holds only the other log, and the trim below makes it obsolete.
     for end in 0..3 {
         submit_sized(&store, 1, end, 1, 200_000).await.unwrap();
     }
@@ -193,7 +193,7 @@ async fn a_shard_opened_again_by_its_process_keeps_what_tells_how_long_a_file_is
     store.submit(vec![trim]).await.unwrap();
     let expected = read_all(&store, 0).await.unwrap();
     assert_eq!(expected.len(), 2);
-    // What is to be removed is removed by then.
+    // Closing completes pending removals.
     store.close().await.unwrap();
     for instance in 2..5 {
         let taker = store_on(&volume, &empty());
@@ -214,7 +214,7 @@ async fn survives_the_late_removal(volume: &MemoryVolume, store: &JournalStore) 
     assert_eq!(read_all(&taker, 0).await.unwrap(), expected);
 }
 
-/// The abandoned file's header says where the file with the failed round ends.
+/// The abandoned file's header records where the file with the failed commit ends.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_late_removal_of_an_abandoned_file_does_not_bring_a_failed_round_back() {
     let (volume, faults, store) = faulty().await;
@@ -284,7 +284,7 @@ async fn a_file_that_could_not_be_unlinked_goes_with_a_later_one() {
     assert_eq!(oldest.len(), 1);
     faults.next(StepOp::Remove, StepOutcome::Fail(StepFault::Io));
     let mut end = 0;
-    // Files are removed behind the answers.
+    // Files are removed in the background.
     while logs().await.contains(&oldest[0]) {
         submit_sized(&store, 0, end, 1, 20_000).await.unwrap();
         end += 1;
@@ -318,7 +318,7 @@ async fn fenced_between_sync_and_answer_reports_no_success() {
         })
     });
     let late = old.submit(group.to_vec());
-    // Synced, and not yet checked.
+    // The commit is synced, and its claim check is blocked.
     faults.waits.notified().await;
     let new = store_on(&volume, &empty());
     open(&new, 2).await.unwrap();
@@ -326,11 +326,11 @@ async fn fenced_between_sync_and_answer_reports_no_success() {
     assert_eq!(late.await, Err(StoreError::Uncertain { fenced: true }));
     assert!(!watch.has_changed().unwrap());
     assert_eq!(old.bounds(log(0)), None);
-    // The group is in the sealed log as a whole.
+    // The sealed journal contains the whole operation group.
     let ends = [0, 1].map(|n| new.bounds(log(n)).unwrap().end);
     assert_eq!(ends, [2, 1]);
     new.acquire(log(0), LeaderEpoch(2)).await.unwrap();
-    // What the old one queues now reaches no file.
+    // The old owner's later appends reach no file.
     assert_eq!(submit(&old, 0, 2, 9).await, Err(StoreError::Fenced));
     new.open_shard(
         ShardId(SHARD.0 + 1),
@@ -346,16 +346,16 @@ async fn a_fenced_writer_that_leaves_its_file_changes_no_seal() {
     submit(&old, 0, 0, 1).await.unwrap();
     faults.hold_sync.store(true, Ordering::SeqCst);
     let late = submit(&old, 0, 1, 2);
-    // Written, and not yet synced, so that the taker finds it and makes it durable.
+    // Written but not synced, so the new owner finds the commit and makes it durable.
     faults.waits.notified().await;
     let new = store_on(&volume, &empty());
     open(&new, 2).await.unwrap();
     assert_eq!(new.bounds(log(0)).unwrap().end, 2);
     new.acquire(log(0), LeaderEpoch(2)).await.unwrap();
     faults.go_on.notify_one();
-    // The next file of the old one says that the file before it ends earlier.
+    // The header of the old owner's next file excludes the failed commit.
     assert_eq!(late.await, Err(StoreError::Uncertain { fenced: false }));
-    // It could not make that file known, which would have been another owner's.
+    // The old owner is fenced, so it could not record that file as the newest.
     let next = submit(&old, 0, 1, 3).await;
     assert_eq!(next, Err(StoreError::Fenced));
     let expected = read_all(&new, 0).await.unwrap();
@@ -373,7 +373,7 @@ async fn a_fenced_writer_that_leaves_its_file_changes_no_seal() {
 async fn a_round_whose_sync_failed_is_durable_once_the_next_owner_shows_it() {
     let (volume, faults, old) = faulty().await;
     submit(&old, 0, 0, 1).await.unwrap();
-    // The sync fails, and the process is killed before it can leave the file.
+    // The sync fails, and the process is killed before it can roll the file.
     faults.next(StepOp::CreateNew, StepOutcome::Stop);
     faults.hold_sync.store(true, Ordering::SeqCst);
     let late = submit(&old, 0, 1, 2);
@@ -448,13 +448,13 @@ async fn appends_leave_a_reserve_in_which_records_can_be_deleted() {
         let volume = volume.clone();
         crate::support::io(async move { volume.space().await.unwrap().free })
     };
-    // Not yet full: what was reserved ahead may have been used, and no more.
+    // The disk is not full: appends used at most their preallocated space from the reserve.
     let free = left().await;
     assert!((512 << 10..1 << 20).contains(&free), "{free}");
     assert_eq!(store.bounds(log(0)).unwrap().end, end);
     let all = read_all(&store, 0).await.unwrap();
     assert_eq!(i64::try_from(all.len()).unwrap(), end);
-    // What frees space goes on, and what was refused goes on by it.
+    // A trim still succeeds, and the space it frees lets appends resume.
     let trim = Op::Trim {
         log: log(0),
         epoch: EPOCH,

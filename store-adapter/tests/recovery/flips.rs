@@ -1,5 +1,5 @@
-//! Every bit of every file flipped, every file cut at every byte: what is served is what was sent,
-//! or it is refused with a path.
+//! Flips every bit of every file, and truncates every file at every length. The store either serves
+//! the original data or returns an error with a path.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,10 +18,10 @@ use crate::support::{submit_sized, tell, tree};
 
 /// Batches of each log.
 const ENDS: [i64; 2] = [40, 5];
-/// Where they start by then.
+/// Start offset of each log after the trim.
 const STARTS: [i64; 2] = [39, 0];
 
-/// A small store with a file that was written anew, closed files, and one being written; killed.
+/// The files of a killed store: rewritten ones, closed ones and an active one.
 async fn written() -> Vec<(VolumePath, Vec<u8>)> {
     let volume = MemoryVolume::new();
     let counters = Arc::new(JournalCounters::default());
@@ -55,7 +55,7 @@ async fn written() -> Vec<(VolumePath, Vec<u8>)> {
     found
 }
 
-/// The same, taken over by another owner: the files of the first one are sealed.
+/// The same store after a takeover, which seals the first owner's files.
 async fn taken_over() -> Vec<(VolumePath, Vec<u8>)> {
     let volume = tree(&written().await).await;
     let store = store_on(&volume, &Arc::new(MemoryIndex::new()));
@@ -66,7 +66,7 @@ async fn taken_over() -> Vec<(VolumePath, Vec<u8>)> {
     found
 }
 
-/// The same, with some of the sealed files joined since: they are longer than their seals.
+/// The same store after a takeover and a merge, which makes a sealed file longer than its seal.
 async fn joined() -> Vec<(VolumePath, Vec<u8>)> {
     let volume = tree(&written().await).await;
     let counters = Arc::new(JournalCounters::default());
@@ -78,7 +78,7 @@ async fn joined() -> Vec<(VolumePath, Vec<u8>)> {
     let index = Arc::new(MemoryIndex::new());
     let store = JournalStore::new(Env::real(), Arc::new(volume.clone()), index, config);
     assert_eq!(open(&store, 2).await.unwrap().damaged, []);
-    // What was closed is one file.
+    // Wait until the closed files are merged into one.
     while journal_files(&files(&volume).await).count() > 2 {
         tokio::task::yield_now().await;
     }
@@ -89,7 +89,7 @@ async fn joined() -> Vec<(VolumePath, Vec<u8>)> {
     found
 }
 
-/// What a damaged store may be found to be. `last`: only the end of the newest file is damaged.
+/// Counts the outcomes of recovering corrupt stores.
 #[derive(Debug, Default)]
 struct Seen {
     whole: u32,
@@ -159,7 +159,7 @@ async fn judge(volume: MemoryVolume, newest: bool, seen: &mut Seen) {
     }
 }
 
-/// A tree in which `bytes` are those of the file at `at`.
+/// Builds a volume from `files`, with `bytes` as the content of the file at index `at`.
 async fn changed(files: &[(VolumePath, Vec<u8>)], at: usize, bytes: Vec<u8>) -> MemoryVolume {
     let volume = MemoryVolume::new();
     for (n, (path, content)) in files.iter().enumerate() {
@@ -224,14 +224,14 @@ async fn every_flipped_bit_is_refused_or_changes_nothing() {
         shorter += seen.shorter;
         assert!(seen.whole + seen.offline + seen.refused > 0);
     }
-    // Only the last round, behind which nothing proves that it was once durable.
+    // Only the last commit can pass for a torn tail: no later commit proves that it was durable.
     tell(&format!(
         "{flips} flips in a journal, {shorter} taken for a torn tail"
     ));
     assert!(flips > 10_000, "{flips}");
 }
 
-/// The header of a closed file only says what the files around it know too.
+/// The header of a closed file can be rebuilt from the neighboring files.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_closed_file_with_a_damaged_header_is_served_whole_and_named() {
     for (files, closed) in [(taken_over().await, 4), (joined().await, 1)] {
@@ -257,7 +257,7 @@ async fn damage_headers(files: Arc<Vec<(VolumePath, Vec<u8>)>>, closed: usize) {
                 let named = shard.files().filter(|file| file.damaged);
                 let named: Vec<_> = named.map(|file| file.path.clone()).collect();
                 assert_eq!(named, [files[at].0.as_str()]);
-                // Without its footer the frames are looked for.
+                // With the footer corrupt too, recovery scans the frames.
                 let last = bytes.len() - 1;
                 bytes[last] ^= 1;
                 let mut seen = Seen::default();
@@ -288,7 +288,8 @@ async fn seals_and_witness_are_believed_only_as_they_were_written() {
                 judge(changed(&files, at, bytes).await, false, &mut seen).await;
                 flips += u32::from(bit / 8 < content.len());
             }
-            // All in the content, and those in the checksum that leave a checksum.
+            // Every flip in the content is rejected, as is one that yields a well-formed wrong
+            // checksum.
             assert!(seen.refused >= flips, "{seen:?}, {flips} in {content}");
             assert_eq!((seen.shorter, seen.offline), (0, 0));
             let mut seen = Seen::default();
@@ -311,9 +312,9 @@ async fn seals_and_witness_are_believed_only_as_they_were_written() {
                 )
                 .await;
             }
-            // What is left of the checksum is none.
+            // A truncated checksum counts as no checksum.
             assert!(seen.whole > 0 && seen.refused == 0, "{seen:?} of {content}");
-            // An older version wrote none.
+            // Older versions wrote no checksum.
             let plain = changed(&files, at, content.into_bytes()).await;
             let mut seen = Seen::default();
             judge(plain, false, &mut seen).await;

@@ -1,4 +1,4 @@
-//! What happens to journal files while they are sifted: the shard ends, a log is lost, a file goes.
+//! Events during compaction: the shard closes, a log is fenced, or a file is deleted.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,10 +15,10 @@ use tokio::sync::{Notify, Semaphore};
 use crate::sift::{BATCHES, both, every, fill, is_empty};
 use crate::support::{EPOCH, files, log, open, read_all, store_on, submit_sized};
 
-/// Holds reads of some journal files back, once it is armed.
+/// Once armed, blocks reads of selected journal files.
 #[derive(Debug)]
 struct HoldReads {
-    /// How the names of the files end; closed, a semaphore lets its reads go on.
+    /// File name suffixes, each with a semaphore that releases its reads when closed.
     of: Vec<(&'static str, Arc<Semaphore>)>,
     armed: AtomicBool,
     waits: Notify,
@@ -34,7 +34,7 @@ impl HoldReads {
         })
     }
 
-    /// Lets the reads of the files go on that were named first, second, …
+    /// Releases the reads for the suffix at index `number`.
     fn release(&self, number: usize) {
         self.of[number].1.close();
     }
@@ -57,7 +57,7 @@ impl StepHook for HoldReads {
     }
 }
 
-/// A store of which reads will be held, and what was sent to it.
+/// Returns the hook, a filled store whose reads it blocks, and the store's batches.
 async fn held(
     volume: &MemoryVolume,
     of: &[&'static str],
@@ -87,9 +87,9 @@ async fn a_shard_that_ends_does_not_wait_for_its_sieves() {
     hook.waits.notified().await;
     let taker = store_on(&volume, &Arc::new(MemoryIndex::new()));
     open(&taker, 2).await.unwrap();
-    // By this it learns that the shard is another's.
+    // This append makes the old owner discover the takeover.
     assert!(submit_sized(&store, 1, BATCHES, 2, 300).await.is_err());
-    // No read ever comes back.
+    // The blocked reads never return.
     let closed = tokio::time::timeout(Duration::from_mins(2), store.close());
     closed.await.expect("it waits for the sieves").unwrap();
     assert!(sifted.await.unwrap().is_err());
@@ -150,7 +150,7 @@ async fn a_file_that_nobody_needs_any_more_stops_nobody() {
     store.close().await.unwrap();
 }
 
-/// As many files are sifted as a shard has: what others give up meanwhile does not wait for that.
+/// Compaction can cover every file of a shard, so reclaiming trimmed space must not wait for it.
 #[tokio::test(flavor = "multi_thread")]
 async fn space_is_given_back_between_two_files_that_are_sifted() {
     let volume = MemoryVolume::new();
@@ -162,14 +162,14 @@ async fn space_is_given_back_between_two_files_that_are_sifted() {
             ..every(4, EPOCH, true)
         },
     );
-    // The first file is done with, and holds all of the large log.
+    // The first file is compacted, and still holds all its batches of the large log.
     hook.waits.notified().await;
     let bytes = |found: Vec<(VolumePath, Vec<u8>)>| {
         let first = |(path, _): &&(VolumePath, _)| path.as_str().ends_with("-0.log");
         found.iter().find(first).map_or(0, |(_, bytes)| bytes.len())
     };
     assert!(bytes(files(&volume).await) > 250_000);
-    // Where the last file begins.
+    // The first offset in the last file.
     let start = 39;
     let trim = Op::Trim {
         log: log(0),

@@ -1,5 +1,5 @@
-//! Space is given back though something is in the way: damage, a full volume, a sieve that is not
-//! wanted any more, unlinks that fail.
+//! Space is reclaimed despite corruption, a full volume, a cancelled compaction filter or a failed
+//! unlink.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,7 +21,7 @@ async fn offsets(store: &JournalStore, partition: u32) -> Vec<i64> {
     full.map(|batch| batch.base_offset).collect()
 }
 
-/// Leaves nothing; behind what was passed over, every tenth.
+/// Removes every batch, but keeps every tenth after a skipped file.
 #[derive(Debug)]
 struct Careful;
 
@@ -51,14 +51,14 @@ async fn a_damaged_file_is_kept_and_passed_over() {
         .iter_mut()
         .find(|(path, _)| path.as_str().ends_with("-1.log"));
     let second = second.unwrap();
-    // In a batch of the other log.
+    // Corrupt a batch of the other log.
     let at = second.1.windows(hurt.len()).position(|at| at == hurt);
     second.1[at.unwrap() + 100] ^= 1;
     let second = second.clone();
     let volume = tree(&found).await;
     let store = store_on(&volume, &Arc::new(MemoryIndex::new()));
     open(&store, 2).await.unwrap();
-    // When it is found, and when it is known.
+    // The first pass detects the corruption; the second already knows of it.
     for _ in 0..2 {
         let rewrite = Rewrite {
             sieve: Arc::new(Careful),
@@ -97,7 +97,7 @@ async fn compaction_needs_room_only_for_what_is_left() {
     assert_eq!(offsets(&store, 0).await, expected);
 }
 
-/// Leaves nothing, and is not wanted any more once it has seen offset 20.
+/// Removes every batch, and cancels itself once it has seen offset 20.
 #[derive(Debug, Default)]
 struct Withdrawn(AtomicBool);
 
@@ -130,7 +130,7 @@ async fn a_sieve_that_is_withdrawn_takes_nothing_more_and_others_go_on() {
     assert_eq!(offsets(&store, 1).await, [0, 20, 40, 43]);
 }
 
-/// Lets the first unlink of a journal file fail.
+/// Fails the first unlink of a journal file.
 #[derive(Debug, Default)]
 struct FirstUnlink(AtomicBool);
 

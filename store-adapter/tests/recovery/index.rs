@@ -18,7 +18,7 @@ use crate::support::{
     EPOCH, SHARD, add, config, files, io, log, open, read_all, store_on, submit_sized, tree,
 };
 
-/// Writes enough for several files and checkpoints, closes nothing, and gives what is there.
+/// Writes several files and checkpoints without closing the store, and returns the batches.
 async fn write(volume: &MemoryVolume, index: &Arc<impl IndexStore>) -> Vec<Vec<StoredBatch>> {
     let store = store_on(volume, index);
     open(&store, 1).await.unwrap();
@@ -57,7 +57,7 @@ async fn assert_holds(
     }
 }
 
-/// Waits until the index has what the store's keeper still writes: closing does.
+/// Waits until the background task has written a checkpoint to the index.
 async fn settled(index: &MemoryIndex) -> Vec<(bytes::Bytes, bytes::Bytes)> {
     loop {
         let found = index.scan(b"").unwrap();
@@ -92,7 +92,7 @@ async fn a_lost_stale_or_garbage_index_gives_the_same_reads() {
     assert_holds(&volume, &index, 2, &expected).await;
     assert_holds(&volume, &yesterday, 3, &expected).await;
     assert_holds(&volume, &Arc::new(MemoryIndex::new()), 4, &expected).await;
-    // Every value in turn: garbage, empty, gone; and values under each other's keys.
+    // Replace each value in turn with garbage, an empty value, nothing, or another key's value.
     for at in 0..now.len() {
         let garbage = Arc::new(MemoryIndex::new());
         let mut changes: Vec<IndexChange> = now.iter().map(put).collect();
@@ -124,7 +124,7 @@ fn logs(files: &[(VolumePath, Vec<u8>)]) -> Vec<usize> {
     logs.map(|(at, _)| at).collect()
 }
 
-/// A header that is made up knows no lsns: those in the index do not fit to it.
+/// A rebuilt header has no LSNs, so the LSNs in the index do not match it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_log_younger_than_a_damaged_header_is_found_again() {
     let volume = MemoryVolume::new();
@@ -135,7 +135,7 @@ async fn a_log_younger_than_a_damaged_header_is_found_again() {
     for end in 0..30 {
         submit_sized(&store, 0, end, 1, 20_000).await.unwrap();
     }
-    // All of the closed files, and little of the one that is written: it must not be left.
+    // Trim all closed files, but too little of the active file to make it roll.
     let trim = Op::Trim {
         log: log(0),
         epoch: EPOCH,
@@ -146,7 +146,7 @@ async fn a_log_younger_than_a_damaged_header_is_found_again() {
         tokio::task::yield_now().await;
     }
     add(&store, 1).await;
-    // A checkpoint's worth, and not a file's.
+    // Enough for an index checkpoint, but not for a new file.
     for end in 30..35 {
         submit_sized(&store, 0, end, 1, 20_000).await.unwrap();
     }
@@ -170,8 +170,8 @@ async fn a_log_younger_than_a_damaged_header_is_found_again() {
     assert_eq!(read_all(&taker, 0).await.unwrap(), sent);
 }
 
-/// The files before the newest one were written anew, so the catalogue is in its two checkpoints
-/// alone, and in the local index.
+/// The older files were rewritten, so the catalog exists only in the newest file's two checkpoints
+/// and in the local index.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_index_stands_for_a_damaged_checkpoint() {
     let volume = MemoryVolume::new();
@@ -184,7 +184,7 @@ async fn the_index_stands_for_a_damaged_checkpoint() {
     }
     let found = files(&volume).await;
     let (newest, seq) = newest(&found);
-    // The checkpoint of that file: its number stands behind the epoch.
+    // Wait for that file's index checkpoint. Its sequence number follows the epoch.
     let seq = seq.to_be_bytes();
     while index
         .scan(b"k")
@@ -223,7 +223,7 @@ async fn the_index_stands_for_a_damaged_checkpoint() {
             assert_eq!(&all, expected, "byte {at}");
         }
         assert_eq!(counters.damaged_files(), [path.as_str()], "byte {at}");
-        // Nobody else knows the catalogue, and it is clear which file is damaged.
+        // Without the index the catalog is lost, and the error names the corrupt file.
         let volume = tree(&damaged).await;
         let read = io(async move { OfflineShard::read(Arc::new(volume), SHARD).await });
         match read.await {
@@ -233,7 +233,7 @@ async fn the_index_stands_for_a_damaged_checkpoint() {
     }
 }
 
-/// Counts the bytes that are read of journal files.
+/// Counts the bytes read from journal files.
 #[derive(Debug, Default)]
 struct Counting(AtomicU64);
 
@@ -255,7 +255,7 @@ async fn an_index_saves_reading_the_journal() {
     for partition in 0..3 {
         add(&store, partition).await;
     }
-    // Within the first file, behind two checkpoints.
+    // Stay within the first file, but pass two index checkpoints.
     let expected = fill(&store, 0..8).await;
     settled(&index).await;
     let mut read = Vec::new();
@@ -271,11 +271,11 @@ async fn an_index_saves_reading_the_journal() {
             assert_eq!(&read_all(&opened, partition).await.unwrap(), expected);
         }
     }
-    // The checksum of the file's first round, the footer that is not there and the tail remain.
+    // With an index, recovery still reads the first commit, the footer position and the tail.
     assert!(read[0] + 60_000 < read[1], "{read:?}");
 }
 
-/// An index that never answers.
+/// An index whose reads and writes always fail.
 #[derive(Debug)]
 struct Broken;
 
@@ -307,14 +307,14 @@ async fn sled_keeps_the_index_and_is_set_aside_when_it_is_garbage() {
     let first = index();
     let expected = write(&volume, &first).await;
     assert_holds(&volume, &first, 2, &expected).await;
-    // Another process on the same directory is refused, and takes no shard from anybody.
+    // A second process on the same directory is rejected without taking over the shard.
     let refused = open(&store_on(&volume, &index()), 3).await;
     let Err(StoreError::Offline(why)) = refused else {
         panic!("{refused:?}");
     };
     assert!(why.contains("in use by another process"), "{why}");
     drop(first);
-    // The stores that still hold it end by themselves; then the lock is free.
+    // The stores that still hold the index stop in the background, which releases the lock.
     assert_holds(&volume, &index(), 3, &expected).await;
     let garbage = index();
     garbage.open().await.unwrap();

@@ -1,5 +1,5 @@
-//! Small journal files that become one: at every crash point, under readers and trims, and where
-//! nobody knows whether they did.
+//! Merging small journal files: crashes at every step, concurrent readers and trims, and renames
+//! with an unknown outcome.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -17,16 +17,16 @@ use crate::support::{
     EPOCH, add, config, files, log, open, read_all, store_on, submit_sized, tell, until,
 };
 
-/// Closed files before they are joined.
+/// Closed files before merging.
 const FILES: i64 = 12;
-/// How many become one.
+/// Minimum number of files in a merge.
 const JOIN: usize = 3;
-/// Files that go until fewer than that are left in a row.
+/// Files that merging removes before fewer than `JOIN` adjacent ones remain.
 const GONE: u64 = 10;
-/// The round in which the last log is created: in the middle of what becomes one file.
+/// The iteration in which the last log is created, in the middle of a merged range.
 const BORN: i64 = 5;
 
-/// Leaves all of a batch, or nothing.
+/// Keeps every batch, or none.
 #[derive(Debug)]
 struct All(bool);
 
@@ -84,10 +84,10 @@ async fn joined(counters: &JournalCounters, count: u64) {
     }
 }
 
-/// A store of small closed files, which its owner has left as they are, and what is in it.
+/// Returns a volume of small, closed, unmerged files, and its batches.
 async fn filled() -> (MemoryVolume, [Vec<StoredBatch>; 3]) {
     let volume = MemoryVolume::new();
-    // A round is larger than a file may become.
+    // Every commit exceeds the segment size, so each gets its own file.
     let (store, _) = joining(&volume, JOIN, 1);
     open(&store, 1).await.unwrap();
     add(&store, 0).await;
@@ -128,7 +128,7 @@ async fn a_log_that_is_compacted_for_ever_has_a_few_files() {
     assert!(before > 80, "{before}");
     let done = store.rewrite(rewrite(199, false)).await.unwrap();
     assert_eq!(done.upto, 199);
-    // Only what is written now, and fewer in a row than become one.
+    // Only the active file and too few closed files for a merge remain.
     while logs(&volume).await.len() > 8 {
         tokio::task::yield_now().await;
     }
@@ -146,13 +146,13 @@ async fn a_log_that_is_compacted_for_ever_has_a_few_files() {
             let next = taker.read(log(0), offset, 1, i64::MAX).await.unwrap();
             assert!(next.first().unwrap().last_offset >= offset);
         }
-        // What stands for the rest is one batch in each file, not one for each file there was.
+        // Removed ranges need one empty batch per remaining file, not one per original file.
         assert!(found[0].len() < 10, "{}", found[0].len());
         taker.close().await.unwrap();
     }
 }
 
-/// Whether the crash came; it does not once all is joined before it.
+/// Returns whether the crash happened before merging finished.
 async fn crash_at(steps: u64, behind: bool, seed: u64) -> bool {
     let (volume, expected) = filled().await;
     let hook = Arc::new(StopAt::new(steps, behind));
@@ -242,7 +242,7 @@ async fn a_file_that_nobody_needs_any_more_stays_while_others_come_to_it() {
     let (store, counters) = joining(&mount, JOIN, 256 << 10);
     open(&store, 2).await.unwrap();
     hook.waits.notified().await;
-    // The file that is held has the second batch of this log alone.
+    // The blocked file holds only the second batch of this log.
     let trim = Op::Trim {
         log: log(0),
         epoch: EPOCH,
@@ -251,7 +251,7 @@ async fn a_file_that_nobody_needs_any_more_stays_while_others_come_to_it() {
     store.submit(vec![trim]).await.unwrap();
     expected[0].drain(..2);
     for _ in 0..2_000 {
-        // Whoever removes it at once has done so by now.
+        // Give a premature removal time to happen.
         tokio::task::yield_now().await;
     }
     hook.go_on.notify_one();
@@ -266,7 +266,7 @@ async fn a_file_that_nobody_needs_any_more_stays_while_others_come_to_it() {
     assert_eq!(all(&taker).await, expected);
 }
 
-/// Answers the first so many renames over journal files as it is told.
+/// Applies `outcome` to the `first` renames onto journal files.
 #[derive(Debug)]
 struct Unknown {
     outcome: StepOutcome,
@@ -312,10 +312,10 @@ async fn what_is_compacted_behind_a_rename_of_unknown_outcome_does_not_come_back
         assert_eq!(all(&store).await, expected);
         let done = store.rewrite(rewrite(FILES - 1, false)).await.unwrap();
         assert_eq!(done.upto, FILES - 1);
-        // The process is gone.
+        // Simulate a kill.
         std::mem::forget(store);
         for _ in 0..volume.late().len() {
-            // One whose ticket is gone is not executed.
+            // A delayed rename fails if its ticket file is gone.
             volume.run_late(0).ok();
         }
         let taker = store_on(&volume, &Arc::new(MemoryIndex::new()));

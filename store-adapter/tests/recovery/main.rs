@@ -1,4 +1,4 @@
-//! What the journal makes of torn, damaged, lost and failing files.
+//! How the journal handles torn, corrupt and missing files, and I/O errors.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,5 +1,5 @@
-//! The newest file of a shard is gone or empty: its loss is refused, whatever went before. An
-//! older one is: its logs are offline until it is back.
+//! Missing journal files. If the newest file is missing or empty, the shard is rejected. If an
+//! older one is, its logs are offline until it is restored.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,7 +17,7 @@ fn empty() -> Arc<MemoryIndex> {
     Arc::default()
 }
 
-/// The newest journal file that holds something, with its bytes.
+/// The newest non-empty journal file, with its bytes.
 async fn newest(volume: &MemoryVolume) -> (VolumePath, Vec<u8>) {
     let mut found = files(volume).await;
     found.retain(|(path, bytes)| path.as_str().ends_with(".log") && !bytes.is_empty());
@@ -63,11 +63,11 @@ async fn killed(rolls: bool) -> MemoryVolume {
     open(&store, 1).await.unwrap();
     add(&store, 0).await;
     for end in 0..4 {
-        // The last one is small: it comes behind the last roll, and brings no other.
+        // The last batch is small: it follows the last roll and causes no other.
         let bytes = if rolls && end < 3 { 200_000 } else { 100 };
         submit_sized(&store, 0, end, 1, bytes).await.unwrap();
     }
-    // Leaked, as a process that is killed leaves it.
+    // Leak the store to simulate a kill.
     std::mem::forget(store);
     volume
 }
@@ -80,7 +80,7 @@ async fn a_newest_file_that_is_gone_is_refused_until_it_is_back() {
         assert_eq!(path.as_str().ends_with("-0.log"), !rolls, "{path}");
         remove(&volume, &path).await;
         refused(&volume, 2, &path).await;
-        // What the refused opening left does not count as a newer file.
+        // Files left by the failed recovery do not count as newer files.
         refused(&volume, 3, &path).await;
         write(&volume, &path, Vec::new()).await;
         refused(&volume, 4, &path).await;
@@ -112,7 +112,7 @@ async fn a_lost_file_can_be_given_up_by_hand() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_older_file_that_is_put_back_is_served_again() {
-    // Which file, whether it was sealed before, and what is left of it meanwhile.
+    // The file, whether it was sealed first, and its truncated length (`None` deletes it).
     for (name, sealed, left) in [
         ("1.1-0.log", false, None),
         ("1.1-0.log", false, Some(0)),
@@ -146,7 +146,7 @@ async fn an_older_file_that_is_put_back_is_served_again() {
     }
 }
 
-/// Once it is set, the next sync happens and fails.
+/// Once set, the next sync takes effect but reports failure.
 #[derive(Debug, Default)]
 struct NextSync(AtomicBool);
 
@@ -160,7 +160,7 @@ impl StepHook for NextSync {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_round_that_failed_does_not_come_back_with_a_file() {
-    // The file that has it, and the one whose header leaves it out.
+    // The file with the failed commit, and the file whose header excludes that commit.
     for name in ["1.1-0.log", "1.1-1.log"] {
         let (volume, hook) = (MemoryVolume::new(), Arc::new(NextSync::default()));
         let mount = volume.mount(Arc::clone(&hook) as Arc<dyn StepHook>, None);

@@ -1,4 +1,4 @@
-//! What it costs to write journal files anew: bytes that are read, and rests.
+//! The cost of compaction: bytes read, and throttling.
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ async fn a_file_of_many_logs_side_by_side_is_not_read_once_for_each() {
     let store = JournalStore::new(Env::real(), mount, index, JournalConfig::default());
     open(&store, 1).await.unwrap();
     join_all((0..LOGS).map(|n| add(&store, n))).await;
-    // Some 11 MB: more than is read at once.
+    // About 11 MB, which is more than one read covers.
     for end in 0..END {
         let round = (0..LOGS).map(|n| submit_sized(&store, n, end, 1, 1_000));
         try_join_all(round).await.unwrap();
@@ -67,7 +67,7 @@ async fn a_file_of_many_logs_side_by_side_is_not_read_once_for_each() {
     }
 }
 
-/// Time that passes by sleeping alone, and at once.
+/// A clock that advances only by sleeps, which return immediately.
 #[derive(Debug, Default)]
 struct Slept(Mutex<Duration>);
 

@@ -1,5 +1,5 @@
-//! Batches that are only passed on: of large ones it is told where they lie, for a minute after
-//! they were written, or read and checked.
+//! Zero-copy fetches. Large batches are returned as file ranges for one minute after they were
+//! written or last CRC-checked.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -18,7 +18,7 @@ use store_adapter::volume::PosixVolume;
 
 use crate::support::{EPOCH, add, config, log, open, submit_sized};
 
-/// A clock that stands until it is moved on.
+/// A clock whose monotonic time the test advances.
 #[derive(Debug)]
 struct Late {
     real: Arc<dyn Clock>,
@@ -83,7 +83,7 @@ const ALL: Wanted = Wanted {
     within: false,
 };
 
-/// Which of them are told by where they lie.
+/// For each batch, whether it was returned as a file range.
 fn in_files(passed: &[Passed]) -> Vec<bool> {
     let in_file = |passed: &Passed| matches!(passed, Passed::File { .. });
     passed.iter().map(in_file).collect()
@@ -111,7 +111,7 @@ async fn a_large_batch_is_read_once_a_minute() {
     let sizes = [300_000, 40_000, 300_000, 100];
     let (store, clock) = filled(dir.path(), &sizes).await;
     for minute in 0..3 {
-        // What was just written is not read at all.
+        // Batches that were just written are not read at all.
         for (round, large) in [(0, minute == 0), (1, true), (2, true)] {
             let passed = pass(&store, ALL).await.unwrap();
             let expected = [large, large, large, false];
@@ -125,7 +125,7 @@ async fn a_large_batch_is_read_once_a_minute() {
     }
 }
 
-/// Who passes on what is known is answered at once, and waits for no thread that reads.
+/// A fetch of recently verified batches completes on its first poll, without an I/O thread.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_was_right_lately_is_found_without_asking_anybody() {
     let dir = tempfile::tempdir().unwrap();
@@ -142,7 +142,7 @@ async fn what_was_right_lately_is_found_without_asking_anybody() {
     clock.seconds.fetch_add(61, Ordering::Relaxed);
     assert_eq!(in_files(&pass(&store, large).await.unwrap()), [false; 3]);
     assert_eq!(in_files(&at_once(large).unwrap().unwrap()), [true; 3]);
-    // A file that nobody writes any more is no different, once its index is at hand.
+    // The same holds for a closed file once its index is cached.
     submit_sized(&store, 0, 4, fill(4), 300_000).await.unwrap();
     submit_sized(&store, 0, 5, fill(5), 100).await.unwrap();
     assert!(journals(dir.path()).len() > 1);
@@ -154,7 +154,7 @@ async fn what_was_right_lately_is_found_without_asking_anybody() {
     }
 }
 
-/// Of little that comes at once, the copy costs less than a thread that sends it.
+/// For a short run, copying is cheaper than handing it to a sender thread.
 #[tokio::test(flavor = "multi_thread")]
 async fn less_than_256_kib_in_a_row_is_read() {
     let dir = tempfile::tempdir().unwrap();
@@ -189,7 +189,7 @@ async fn the_limits_are_those_of_a_read() {
         upto,
         within,
     };
-    // From files, then not, then again.
+    // File ranges first, then reads after the minute expires, then file ranges again.
     for seconds in [0, 61, 0] {
         clock.seconds.fetch_add(seconds, Ordering::Relaxed);
         for (wanted, from, count) in [
@@ -244,10 +244,10 @@ async fn damage_is_seen_by_who_reads_and_a_minute_later_by_who_passes_on() {
     file.write_all_at(&[!body[1000]], at).unwrap();
     let corrupt = |outcome| matches!(outcome, Err(StoreError::Corrupt { .. }));
     assert!(corrupt(store.read(log(0), 0, 1, i64::MAX).await.map(drop)));
-    // What has been looked at since the damage is of no use to this one.
+    // Once the earlier verification expires, a zero-copy fetch detects the corruption too.
     clock.seconds.fetch_add(61, Ordering::Relaxed);
     assert!(corrupt(pass(&store, first).await.map(drop)));
-    // The other batch is well.
+    // The other batch is intact.
     let other = Wanted { from: 1, ..first };
     for large in [false, true] {
         let passed = pass(&store, other).await.unwrap();

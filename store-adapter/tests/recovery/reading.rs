@@ -1,4 +1,4 @@
-//! What reading costs: of the files no more is read than what is answered, and a little.
+//! Read amplification: a read takes little more from the files than it returns.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -28,7 +28,7 @@ async fn store(logs: u32) -> (JournalStore, Arc<JournalCounters>) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_read_in_vain() {
-    // Bytes of a batch, logs that take turns, and the limit of one read.
+    // Batch size, number of interleaved logs, and byte limit per read.
     for (bytes, logs, limit) in [
         (200_000, 16, 1 << 20),
         (1_000_000, 1, 1 << 20),

@@ -1,4 +1,5 @@
-//! Journal files that are written anew: at every crash point, under readers, under another owner.
+//! Rewriting journal files to reclaim space: crashes at every step, concurrent readers and
+//! takeovers.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -19,10 +20,9 @@ use crate::support::{
 
 /// Batches of the log that is trimmed; a file holds about a dozen.
 const FAST: i64 = 40;
-/// A batch of the slow log comes with every so many.
+/// The slow log gets one batch for this many batches of the fast log.
 const EACH: i64 = 4;
 
-/// A store that counts, on a mount.
 fn counting(
     volume: &MemoryVolume,
     flush: FlushPolicy,
@@ -38,7 +38,7 @@ fn counting(
     (Arc::new(store), counters)
 }
 
-/// Two logs side by side: one large, one that few bytes of each file are of.
+/// Writes two interleaved logs: a large one, and one that takes a few bytes of each file.
 async fn fill(store: &JournalStore) {
     open(store, 1).await.unwrap();
     add(store, 0).await;
@@ -51,7 +51,7 @@ async fn fill(store: &JournalStore) {
     }
 }
 
-/// Nothing but the last batch of the large log is needed any more.
+/// Trims the large log to its last batch.
 async fn trim(store: &JournalStore) {
     let trim = Op::Trim {
         log: log(0),
@@ -116,7 +116,7 @@ async fn a_slow_log_does_not_keep_the_space_of_others() {
     }
 }
 
-/// With less free than half of what is reserved: appends may go on into it, and so may others.
+/// Less than half of the reserve is free. Rewrites may use the reserve.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_volume_gets_space_back_from_files_of_which_little_is_needed() {
     let volume = MemoryVolume::new();
@@ -143,12 +143,12 @@ async fn a_full_volume_gets_space_back_from_files_of_which_little_is_needed() {
     assert_eq!(both(&store).await[1], before.0[1]);
 }
 
-/// Stops the process at one step of a file that is written anew.
+/// Stops the process at one step of a rewrite.
 #[derive(Debug, Default)]
 pub(crate) struct StopAt {
     armed: AtomicBool,
     behind: bool,
-    /// Steps until then.
+    /// Steps remaining before the stop.
     left: AtomicU64,
     stopped: AtomicBool,
 }
@@ -162,7 +162,7 @@ impl StopAt {
         }
     }
 
-    /// From now on steps count.
+    /// Starts counting steps.
     pub(crate) fn arm(&self) {
         self.armed.store(true, Ordering::SeqCst);
     }
@@ -171,7 +171,7 @@ impl StopAt {
         self.stopped.load(Ordering::SeqCst)
     }
 
-    /// The process is gone.
+    /// Simulates a kill.
     pub(crate) fn stop(&self) {
         self.stopped.store(true, Ordering::SeqCst);
     }
@@ -202,7 +202,7 @@ impl StepHook for StopAt {
     }
 }
 
-/// Whether the crash came; it does not once all files are written anew before it.
+/// Returns whether the crash happened before all rewrites finished.
 async fn crash_at(steps: u64, behind: bool, seed: u64) -> bool {
     let volume = MemoryVolume::new();
     let hook = Arc::new(StopAt::new(steps, behind));
@@ -216,7 +216,7 @@ async fn crash_at(steps: u64, behind: bool, seed: u64) -> bool {
     while !hook.has_stopped() && counters.rewrites.load(Ordering::SeqCst) < 3 {
         tokio::task::yield_now().await;
     }
-    // The process is gone; then, by seed, the power too.
+    // Kill the process. A nonzero seed also cuts the power.
     hook.stop();
     for instance in 2..4 {
         if seed > 0 {
@@ -291,11 +291,11 @@ async fn readers_in_the_middle_see_nothing_of_it() {
     assert_eq!(counters.damaged_files(), Vec::<String>::new());
 }
 
-/// Holds renames over journal files back, and then answers as it is told.
+/// Blocks renames onto journal files, then applies `outcome`.
 #[derive(Debug)]
 struct HoldRename {
     waits: Notify,
-    /// One for each that goes on; all of them once it is closed.
+    /// Each permit releases one rename. Closing the semaphore releases all.
     go_on: Arc<Semaphore>,
     outcome: StepOutcome,
 }
@@ -345,7 +345,7 @@ async fn a_fenced_owner_changes_no_file_any_more() {
     // A fenced store is closed already.
     old.close().await.ok();
     assert_eq!(counters.rewrites.load(Ordering::SeqCst), 0);
-    // The new owner may have written some anew by now; what it reads is the same.
+    // The new owner may have rewritten some files by now, but reads the same data.
     assert_eq!(both(&new).await, expected);
     let third = store_on(&volume, &Arc::new(MemoryIndex::new()));
     assert_eq!(open(&third, 3).await.unwrap().damaged, []);
@@ -368,14 +368,14 @@ async fn a_rename_of_unknown_outcome_is_read_around() {
         expected[0].drain(..expected[0].len() - 1);
         hook.waits.notified().await;
         hook.go_on.add_permits(1);
-        // The next file, or this one again: whichever, what is read stays the same.
+        // Reads are unchanged whether the store retries this file or moves to the next.
         for _ in 0..20 {
             assert_eq!(both(&store).await, expected);
         }
         hook.go_on.close();
         store.close().await.unwrap();
         for _ in 0..volume.late().len() {
-            // One whose ticket is gone is not executed.
+            // A delayed rename fails if its ticket file is gone.
             volume.run_late(0).ok();
         }
         let taker = store_on(&volume, &Arc::new(MemoryIndex::new()));
@@ -384,7 +384,7 @@ async fn a_rename_of_unknown_outcome_is_read_around() {
     }
 }
 
-/// Holds the first rename over a journal file back, and notes when a file is unlinked.
+/// Blocks the first rename onto a journal file, and records whether that file is unlinked.
 #[derive(Debug, Default)]
 pub(crate) struct HoldFirst {
     /// The file that is held.
@@ -425,7 +425,7 @@ async fn a_file_that_goes_while_it_is_written_anew_does_not_come_back() {
     trim(&store).await;
     hook.waits.notified().await;
     let held = hook.held.get().unwrap();
-    // Now nothing of any closed file is needed.
+    // This trim makes every closed file obsolete.
     let trim = Op::Trim {
         log: log(1),
         epoch: EPOCH,
@@ -433,7 +433,7 @@ async fn a_file_that_goes_while_it_is_written_anew_does_not_come_back() {
     };
     store.submit(vec![trim]).await.unwrap();
     for _ in 0..2_000 {
-        // Whoever removes it at once has done so by now.
+        // Give a premature removal time to happen.
         tokio::task::yield_now().await;
     }
     assert!(!hook.removed.load(Ordering::SeqCst), "under the rename");

@@ -1,5 +1,5 @@
-//! Journal files that pass a sieve while they are written anew: at every crash point, under
-//! readers, under another owner, and beside what looks at a store offline.
+//! Compaction of journal files: crashes at every step, concurrent readers, takeovers and the
+//! offline check.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -18,10 +18,10 @@ use crate::support::{
 
 /// Batches of a log; a file holds thirteen.
 pub(crate) const BATCHES: i64 = 44;
-/// What is left where every fourth is kept: they, and the last one.
+/// Batches retained when every fourth is kept, plus the last one.
 const KEPT: usize = 12;
 
-/// Keeps every so many.
+/// Keeps every nth batch.
 #[derive(Debug)]
 struct Every(i64);
 
@@ -70,7 +70,8 @@ pub(crate) fn is_empty(batch: &StoredBatch) -> bool {
     BatchHeader::read(&batch.bytes).unwrap().records_count == 0
 }
 
-/// What is read is what was sent: all that is kept, and of the rest what is not gone yet.
+/// Asserts that all retained batches are present and that every batch read is unchanged. Returns
+/// the number of non-empty batches.
 async fn check(store: &JournalStore, sent: &[Vec<StoredBatch>; 2], what: &str) -> usize {
     let found = read_all(store, 0).await.unwrap();
     let full: Vec<_> = found.iter().filter(|batch| !is_empty(batch)).collect();
@@ -110,7 +111,7 @@ async fn what_passes_stays_and_the_rest_gives_its_space_back() {
     let sent = both(&store).await;
     let settled = store.settled(log(0)).unwrap();
     assert!(settled > 0 && settled < BATCHES, "{settled}");
-    // What is being written stays as it is.
+    // Without `seal`, the active file is not compacted.
     let some = store.rewrite(every(4, EPOCH, false)).await.unwrap();
     assert_eq!(some.upto, settled);
     assert!(some.bytes_after < some.bytes_before / 2, "{some:?}");
@@ -126,12 +127,12 @@ async fn what_passes_stays_and_the_rest_gives_its_space_back() {
         .map(|(_, bytes)| bytes.len())
         .sum();
     assert!(bytes < 400_000, "{bytes}");
-    // Again is no work.
+    // Repeating the compaction changes nothing.
     let before = files(&volume).await;
     let again = sift(&store, EPOCH).await.unwrap();
     assert_eq!(again.bytes_before, again.bytes_after);
     assert_eq!(files(&volume).await, before);
-    // The log goes on, also from a start in a gap.
+    // The log still accepts appends, and its pieces cover the gaps.
     submit_sized(&store, 0, BATCHES, 1, 100).await.unwrap();
     let found = store.find_time(log(0), 0, 3).await.unwrap();
     assert_eq!(found.as_ref(), sent[0].first());
@@ -171,12 +172,12 @@ async fn only_who_holds_the_log_may() {
     assert_eq!(both(&taker).await, before);
 }
 
-/// Stops the process at one step of a file that is written anew.
+/// Stops the process at one step of a compaction.
 #[derive(Debug, Default)]
 struct StopAt {
     armed: AtomicBool,
     behind: bool,
-    /// Steps until then.
+    /// Steps remaining before the stop.
     left: AtomicU64,
     stopped: AtomicBool,
     stops: Notify,
@@ -201,7 +202,7 @@ impl StepHook for StopAt {
     }
 }
 
-/// Whether the crash came; it does not once all is done before it.
+/// Returns whether the crash happened before compaction finished.
 async fn crash_at(steps: u64, behind: bool, cut: bool) -> bool {
     let what = format!("step {steps}, behind {behind}, cut {cut}");
     let volume = MemoryVolume::new();
@@ -232,7 +233,7 @@ async fn crash_at(steps: u64, behind: bool, cut: bool) -> bool {
     check(&taker, &sent, &what).await;
     let epoch = LeaderEpoch(2);
     taker.acquire(log(0), epoch).await.unwrap();
-    // Whoever comes next goes on with it.
+    // The next owner completes the compaction.
     let all = sift(&taker, epoch).await.unwrap();
     assert_eq!(all.upto, BATCHES - 1, "{what}");
     assert_eq!(check(&taker, &sent, &what).await, KEPT, "{what}");
@@ -243,7 +244,7 @@ async fn crash_at(steps: u64, behind: bool, cut: bool) -> bool {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_crash_at_every_step_leaves_the_old_or_the_new() {
     let mut crashes = 0;
-    // Some steps at once: most of the time is spent waiting for what gathers.
+    // Test several steps concurrently, because each run mostly waits for the debounce delay.
     for first in (0..).step_by(4) {
         let steps = (first..first + 4).flat_map(|steps| [(steps, true), (steps, false)]);
         let runs =
@@ -263,7 +264,7 @@ async fn a_crash_at_every_step_leaves_the_old_or_the_new() {
     assert!(crashes > 40, "{crashes}");
 }
 
-/// Answers the first rename over a journal file as it is told.
+/// Applies the given outcome to the first rename onto a journal file.
 #[derive(Debug)]
 struct FirstRename(StepOutcome, AtomicBool);
 
@@ -297,7 +298,7 @@ async fn a_rename_of_unknown_outcome_is_settled_by_the_next_one() {
         assert_eq!(all.upto, BATCHES - 1, "{outcome:?}");
         assert_eq!(check(&store, &sent, "settled").await, KEPT, "{outcome:?}");
         for _ in 0..volume.late().len() {
-            // One whose ticket is gone is not executed.
+            // A delayed rename fails if its ticket file is gone.
             volume.run_late(0).ok();
         }
         assert_eq!(check(&store, &sent, "late").await, KEPT, "{outcome:?}");
@@ -308,7 +309,7 @@ async fn a_rename_of_unknown_outcome_is_settled_by_the_next_one() {
     }
 }
 
-/// Lets readers in between the steps by which a file takes another's place.
+/// Delays renames, so that readers run between the steps of a file replacement.
 #[derive(Debug)]
 struct Slow(Arc<Notify>);
 

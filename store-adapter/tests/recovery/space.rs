@@ -1,4 +1,4 @@
-//! Space given back, and many logs.
+//! Reclaiming space, and shards with many logs.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ async fn trimmed_and_deleted_logs_give_their_files_back() {
         };
         store.submit(vec![trim]).await.unwrap();
     }
-    // Twice what is live and two files of 256 KiB. Files are removed behind the answers.
+    // Twice the live data plus two 256 KiB files. Files are removed in the background.
     let bound = 2 * usize::try_from(live).unwrap() * bytes + 2 * (256 << 10);
     while journal_bytes(&volume).await > bound {
         tokio::task::yield_now().await;
@@ -53,7 +53,7 @@ async fn trimmed_and_deleted_logs_give_their_files_back() {
     );
 }
 
-/// Where no more is appended, because there is no room or nobody to append, it is never full.
+/// Without further appends (a full disk, or no producers), the active file never rolls by size.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_file_that_is_being_written_gives_its_space_back() {
     for delete in [true, false] {

@@ -1,4 +1,4 @@
-//! Journal stores on volumes in memory, and trees of files to damage.
+//! Helpers for journal stores on in-memory volumes, and for copying their files to corrupt them.
 
 use std::future::Future;
 use std::io::Write as _;
@@ -17,9 +17,9 @@ use uuid::Uuid;
 pub(crate) const SHARD: ShardId = ShardId(0);
 pub(crate) const EPOCH: LeaderEpoch = LeaderEpoch(1);
 
-/// Prints a line of a test that is seen when it passes, too: what the macros print is kept then.
+/// Prints a line even if the test passes, by bypassing libtest's output capture.
 pub(crate) fn tell(line: &str) {
-    // Whole, so that nothing comes between.
+    // A single write keeps other output from interleaving.
     let line = format!("{line}\n");
     drop(std::io::stderr().write_all(line.as_bytes()));
 }
@@ -78,7 +78,7 @@ pub(crate) fn submit_sized(
     store.submit(vec![op])
 }
 
-/// Opens a store, and gives it two logs with three rounds each.
+/// Opens the store and writes two logs with three commits each.
 pub(crate) async fn add_two_with_rounds(store: &JournalStore) {
     open(store, 1).await.unwrap();
     add(store, 0).await;
@@ -116,7 +116,7 @@ pub(crate) async fn io<T: Send + 'static>(work: impl Future<Output = T> + Send +
     .unwrap()
 }
 
-/// Every file of a tree with its bytes, in order of names.
+/// Every file of the volume with its bytes, sorted by path.
 pub(crate) async fn files(volume: &MemoryVolume) -> Vec<(VolumePath, Vec<u8>)> {
     let volume = volume.clone();
     io(async move {
@@ -128,7 +128,7 @@ pub(crate) async fn files(volume: &MemoryVolume) -> Vec<(VolumePath, Vec<u8>)> {
                 if entry.is_dir {
                     dirs.push(path);
                 } else {
-                    // A store that runs may remove a dead file meanwhile.
+                    // A running store may delete an obsolete file concurrently.
                     match volume.read(&path, u64::MAX).await {
                         Err(error) if error.is_not_found() => {}
                         bytes => found.push((path, bytes.unwrap().to_vec())),
@@ -158,14 +158,14 @@ pub(crate) async fn tree(files: &[(VolumePath, Vec<u8>)]) -> MemoryVolume {
     .await
 }
 
-/// The one journal file that holds something.
+/// Index of the largest journal file.
 pub(crate) fn journal(files: &[(VolumePath, Vec<u8>)]) -> usize {
     let logs = files.iter().enumerate();
     let logs = logs.filter(|(_, (path, _))| path.as_str().ends_with(".log"));
     logs.max_by_key(|(_, (_, bytes))| bytes.len()).unwrap().0
 }
 
-/// Asks until it is so, for two minutes at most.
+/// Polls a condition, and panics after two minutes.
 pub(crate) async fn until(what: &str, is_so: impl AsyncFn() -> bool) {
     let mut pace = tokio::time::interval(std::time::Duration::from_millis(20));
     for _ in 0..6_000 {

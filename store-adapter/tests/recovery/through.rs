@@ -23,7 +23,7 @@ fn store(volume: &MemoryVolume) -> JournalStore {
     JournalStore::new(Env::real(), Arc::new(volume.clone()), index, config)
 }
 
-/// Logs whose batches lie among one another in many files, and one that had a batch long ago.
+/// Writes logs that are interleaved across many files, and one log with a single early batch.
 async fn filled(volume: &MemoryVolume) -> JournalStore {
     let store = store(volume);
     open(&store, 1).await.unwrap();
@@ -40,7 +40,7 @@ async fn filled(volume: &MemoryVolume) -> JournalStore {
     store
 }
 
-/// What one pass finds.
+/// Collects the batches of one bulk read.
 async fn through(store: &JournalStore, from: &[(LogId, i64)]) -> BTreeMap<LogId, Vec<StoredBatch>> {
     let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
     let mut batches = store.read_through(from).unwrap();
@@ -59,7 +59,7 @@ async fn one_pass_finds_of_each_log_what_reads_of_it_find() {
     before.close().await.unwrap();
     let store = store(&volume);
     open(&store, 2).await.unwrap();
-    // Files of both, and the one that is being written.
+    // Cover files of both owners, including the active file.
     for number in 0..LOGS {
         add(&store, number).await;
         let fill = u8::try_from(number).unwrap();
@@ -70,11 +70,11 @@ async fn one_pass_finds_of_each_log_what_reads_of_it_find() {
     for first in [0, 1, 17] {
         let from: Vec<_> = (0..LOGS).map(|number| (log(number), first)).collect();
         let found = through(&store, &from).await;
-        // Those that begin in a file of few of them are left out; the first file has all.
+        // Logs that start in a file with few requested logs are omitted. The first file has all.
         let all = found.len() == from.len();
         assert!(all || (first > 0 && found.len() >= 8), "{}", found.len());
         for (log, batches) in found {
-            // But for a file of few of them, which is the last one if it is any.
+            // Only the last file can have too few requested logs and be skipped.
             assert!(
                 i64::try_from(batches.len()).unwrap() > ROUNDS - 2 - first,
                 "{log}"
@@ -83,16 +83,16 @@ async fn one_pass_finds_of_each_log_what_reads_of_it_find() {
             assert_eq!(batches, read[..batches.len()], "{log} from {first}");
         }
     }
-    // One log is read by itself, and so is what has hardly anything in common with others.
+    // Bulk reads exclude a single log, and a log that shares almost no files with the others.
     assert!(store.read_through(&[(log(0), 0)]).is_none());
     let from: Vec<_> = (0..LOGS).map(|number| (log(number), 17)).collect();
     let with_old: Vec<_> = from.iter().copied().chain([(log(LOGS), 0)]).collect();
     assert!(!through(&store, &with_old).await.contains_key(&log(LOGS)));
-    // Two of many logs fill too little of the files, and half of them enough.
+    // Two logs cover too little of the files for a dense read; half of the logs cover enough.
     let few: Vec<_> = (0..LOGS / 2).map(|number| (log(number), 0)).collect();
     assert!(store.read_dense(&few[..2]).is_none());
     assert!(store.read_dense(&few).is_some());
-    // Nothing is left behind by who does not take it.
+    // Dropping the receiver leaks nothing that would block the close.
     drop(store.read_through(&from));
     store.close().await.unwrap();
 }

@@ -1,4 +1,4 @@
-//! Torn and damaged files.
+//! Torn and corrupt files.
 
 use std::sync::Arc;
 
@@ -16,7 +16,8 @@ fn empty() -> Arc<MemoryIndex> {
     Arc::default()
 }
 
-/// Two logs with three acknowledged rounds each, then one more round of both; and where it starts.
+/// Writes three commits to each of two logs, then one commit to both. Returns the files and the
+/// position of that last commit.
 async fn written() -> (Vec<(VolumePath, Vec<u8>)>, usize) {
     let volume = MemoryVolume::new();
     let store = store_on(&volume, &empty());
@@ -36,7 +37,7 @@ async fn written() -> (Vec<(VolumePath, Vec<u8>)>, usize) {
     (files(&volume).await, start)
 }
 
-/// Opens the tree and checks that both logs have `ends`, with the right bytes.
+/// Recovers the files and checks that both logs end at `end`, with the right bytes.
 async fn assert_opens(files: &[(VolumePath, Vec<u8>)], end: i64, what: &str) {
     let store = store_on(&tree(files).await, &empty());
     let info = open(&store, 2).await.unwrap();
@@ -85,7 +86,7 @@ async fn damage_before_the_last_round_takes_one_log_offline_and_is_reported() {
     let (mut files, start) = written().await;
     let at = journal(&files);
     let whole = files[at].1.clone();
-    // The batch of log 0 in its second round.
+    // The second batch of log 0.
     let needle = batch_of(1, 100, 3, 1).stamp(1, EPOCH).to_bytes();
     let found = whole
         .windows(needle.len())
@@ -114,7 +115,7 @@ async fn damage_before_the_last_round_takes_one_log_offline_and_is_reported() {
         ));
         assert_eq!(read_all(&store, 1).await.unwrap().len(), 4);
         submit(&store, 1, 4, 5).await.unwrap();
-        // It stays offline for the next owner, and the damaged file stays where it is.
+        // The log stays offline for the next owner, and the corrupt file is kept.
         store.close().await.unwrap();
         let next = store_on(&volume, &empty());
         let info = open(&next, 3).await.unwrap();
@@ -195,7 +196,7 @@ async fn random_damage_never_shows_wrong_bytes_and_never_panics() {
                 continue;
             }
             let Some(bounds) = store.bounds(log(partition)) else {
-                // Only where the file's own header, or its first rounds, are gone.
+                // This happens only if the file header or the first commits are lost.
                 continue;
             };
             assert!(bounds.end <= 4, "{round}");
@@ -221,7 +222,7 @@ async fn a_damaged_header_of_the_newest_file_is_known_otherwise() {
         let mut damaged = written.clone();
         damaged[at].1[byte] ^= 0xff;
         let volume = tree(&damaged).await;
-        // Also once another file is behind it.
+        // The second pass covers the case where a newer file exists.
         for instance in 2..4 {
             let store = store_on(&volume, &empty());
             let info = open(&store, instance).await.unwrap();

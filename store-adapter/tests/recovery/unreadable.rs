@@ -1,4 +1,4 @@
-//! What can't be read: reads that fail, a file that is gone, and what is left of a damaged log.
+//! Failed reads, missing files, and the intact parts of a corrupt log.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

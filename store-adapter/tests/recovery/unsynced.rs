@@ -1,4 +1,4 @@
-//! What a power cut leaves of rounds that nobody synced.
+//! Power cuts with `flush.policy=os`, where commits are not synced.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::support::{
     submit_sized, tree,
 };
 
-/// Rounds of one file, at most: see [`unsynced`].
+/// Maximum commits per file, given the segment size in [`unsynced`].
 const ROUNDS_A_FILE: i64 = 4;
 const BYTES: usize = 20_000;
 
@@ -28,14 +28,14 @@ fn unsynced(volume: &MemoryVolume, index: &Arc<MemoryIndex>) -> JournalStore {
     JournalStore::new(Env::real(), Arc::new(volume.clone()), index, config)
 }
 
-/// A power cut takes the end of what was acknowledged, and no more: no log is damaged, and what
-/// lies in closed files stays.
+/// A power cut loses only the tail of the acknowledged data. No log becomes corrupt, and closed
+/// files are intact.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_power_cut_takes_the_end_and_no_more() {
     let mut lost = 0;
     for seed in 0..24 {
         let volume = MemoryVolume::new();
-        // Kept, or lost with the machine's own disk.
+        // The index survives for even seeds, and is lost with the local disk for odd ones.
         let kept: Arc<MemoryIndex> = Arc::default();
         let mut ends = [0, 0];
         let store = unsynced(&volume, &kept);
@@ -84,7 +84,7 @@ async fn a_power_cut_takes_the_end_and_no_more() {
     assert!(lost > 0);
 }
 
-/// Two logs with three rounds each, of a process that was killed.
+/// The files of a killed process that wrote two logs with three commits each.
 async fn killed() -> Vec<(VolumePath, Vec<u8>)> {
     let volume = MemoryVolume::new();
     let store = unsynced(&volume, &Arc::default());
@@ -102,7 +102,7 @@ async fn ends(store: &JournalStore) -> [i64; 2] {
     ends
 }
 
-/// A round that is not right is where the power cut began to take, though later ones are there.
+/// An invalid commit marks where the power cut hit, even if later commits are intact.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_round_that_is_not_right_is_the_end() {
     let mut files = killed().await;
@@ -124,7 +124,7 @@ async fn a_round_that_is_not_right_is_the_end() {
     assert_eq!(ends(&next).await, [2, 1]);
 }
 
-/// The checkpoints were synced: what is not right in them is damage, and takes nothing.
+/// Checkpoints are always synced, so an invalid one is corruption and not a torn tail.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_checkpoint_that_is_not_right_is_not_the_end() {
     let whole = killed().await;

@@ -1,4 +1,4 @@
-//! Frames: header, guard, decoder; and how much the decoder allocates at once.
+//! Fuzzes header parsing, schema validation and decoding, and bounds the largest allocation.
 #![no_main]
 
 use std::alloc::{GlobalAlloc, Layout, System};
@@ -15,7 +15,7 @@ struct Measured;
 
 static LARGEST: AtomicUsize = AtomicUsize::new(0);
 
-// SAFETY: every call is the system allocator's; only sizes are noted.
+// SAFETY: every call is forwarded to the system allocator; this only records sizes.
 unsafe impl GlobalAlloc for Measured {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         LARGEST.fetch_max(layout.size(), Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! What a broker has promised, and whether it is kept.
+//! A record of everything that the broker acknowledged or served, and the checks against it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use uuid::Uuid;
 use super::compacted::Compacted;
 use crate::raw::fetch::Stored;
 
-/// Timestamp of batch 0, ms; that of batch `n` is `n` more, by which a stored one is recognised.
+/// Timestamp of batch 0 in ms. Batch `n` has this plus `n`, which identifies it when stored.
 const FIRST_MS: i64 = 1_700_000_000_000;
 
 /// Timestamp of batch `number`, ms.
@@ -22,21 +22,21 @@ pub(super) fn number_of(stored: &Stored) -> Result<usize> {
     usize::try_from(stored.timestamp_ms - FIRST_MS).context("a batch that was never sent")
 }
 
-/// A batch that was sent, maybe.
+/// A batch that a client sent or tried to send.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Sent {
     /// CRC-32C that it carries.
     pub(super) crc: u32,
-    /// Bytes of it.
+    /// Length in bytes.
     pub(super) len: usize,
 }
 
 /// A partition without transactions.
 #[derive(Debug, Default)]
 pub(super) struct Log {
-    /// By number.
+    /// Indexed by batch number.
     sent: Vec<Sent>,
-    /// Numbers by base offset: acknowledged, or shown to a consumer.
+    /// Batch numbers by base offset, for batches that were acknowledged or fetched.
     promised: BTreeMap<i64, usize>,
     end: i64,
 }
@@ -60,7 +60,7 @@ impl Log {
         Ok(())
     }
 
-    /// A consumer was given `stored`.
+    /// Records that a consumer fetched `stored`.
     pub(super) fn shown(&mut self, stored: &Stored) -> Result<()> {
         let number = number_of(stored)?;
         let sent = self.sent.get(number).copied();
@@ -77,7 +77,7 @@ impl Log {
         self.acknowledged(number, stored.base)
     }
 
-    /// Takes the whole log as it was found; it ends at `end`.
+    /// Checks the complete recovered log, whose end offset is `end`.
     pub(super) fn check(&mut self, found: &[Stored], end: i64) -> Result<()> {
         let mut next = 0;
         let mut numbers = BTreeSet::new();
@@ -104,22 +104,22 @@ impl Log {
 /// What is known of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Transaction {
-    /// What its producer asked for, or would have.
+    /// Whether the producer intended to commit.
     commit: bool,
     /// Its batch was acknowledged.
     wrote: bool,
-    /// Its end was asked for.
+    /// EndTxn was sent.
     asked: bool,
-    /// Its end was acknowledged, or seen.
+    /// The outcome (`true` for commit), once acknowledged or seen in the log.
     ended: Option<bool>,
 }
 
-/// The transactions of one producer, which come one after the other, one batch in each.
+/// The sequential transactions of one producer, each with one batch.
 #[derive(Debug, Default)]
 pub(super) struct Transactions(Vec<Transaction>);
 
 impl Transactions {
-    /// Begins one that is to be committed, or aborted; its number.
+    /// Begins a transaction and returns its number.
     pub(super) fn begin(&mut self, commit: bool) -> usize {
         self.0.push(Transaction {
             commit,
@@ -142,7 +142,7 @@ impl Transactions {
         self.0[number].ended = Some(self.0[number].commit);
     }
 
-    /// Takes the whole log as it was found, every transaction in it ended.
+    /// Checks the complete recovered log, in which every transaction must have ended.
     pub(super) fn check(&mut self, found: &[Stored]) -> Result<()> {
         let mut open = None;
         let mut seen = BTreeMap::new();
@@ -182,20 +182,20 @@ impl Transactions {
     }
 }
 
-/// Everything that was promised on one disk.
+/// Everything that the broker acknowledged or served on one disk.
 #[derive(Debug, Default)]
 pub(super) struct Book {
     pub(super) logs: [Log; super::SIZES.len()],
     pub(super) transactions: Transactions,
     pub(super) compacted: Compacted,
-    /// The committed offset: acknowledged, and highest that was sent.
+    /// The group's offset: the last one acknowledged, and the highest one sent.
     pub(super) committed: (i64, i64),
     /// Topics whose creation was acknowledged.
     pub(super) made: BTreeMap<String, Uuid>,
-    /// Ids of topics whose deletion was acknowledged.
+    /// Names of topics whose deletion was acknowledged.
     pub(super) gone: BTreeSet<String>,
     /// Producer ids that were handed out.
     pub(super) producer_ids: BTreeSet<i64>,
-    /// What was wrong while nobody checked.
+    /// The first violation that a client saw during the workload.
     pub(super) problem: Option<String>,
 }

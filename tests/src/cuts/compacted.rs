@@ -1,5 +1,5 @@
-//! A compacted topic under power cuts: the newest record of a key that was acknowledged or shown is
-//! there, or a newer one; none is there that was not sent.
+//! A compacted topic under power cuts. Each acknowledged or fetched record must survive unless a
+//! newer record has its key, and the log must contain only records that were sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use crate::raw::{RawClient, ops};
 
 /// The topic, of one partition.
 pub(super) const TOPIC: &str = "compacted";
-/// Compacted at every look at which there is something to do.
+/// Configs that make every cleaner pass compact the topic.
 pub(super) const CONFIGS: [(&str, &str); 4] = [
     ("cleanup.policy", "compact"),
     ("min.cleanable.dirty.ratio", "0.01"),
@@ -24,19 +24,19 @@ pub(super) const CONFIGS: [(&str, &str); 4] = [
 ];
 /// Keys that are written in turn.
 const KEYS: usize = 4;
-/// Batches that are sent at most, while other clients work.
+/// Maximum batches sent per workload.
 const BATCHES_MAX: usize = 400;
-/// Where the count of records lies in a batch.
+/// Position of the record count in a batch.
 const COUNT_AT: usize = HEADER_LEN - 4;
 
-/// What was promised of the topic.
+/// The records of the topic that the broker acknowledged or served.
 #[derive(Debug, Default)]
 pub(super) struct Compacted {
-    /// By number.
+    /// Indexed by batch number.
     sent: Vec<Sent>,
-    /// Numbers by offset: acknowledged, or shown.
+    /// Batch numbers by offset, for batches that were acknowledged or fetched.
     promised: BTreeMap<i64, usize>,
-    /// Offsets of promised records that were found to be gone.
+    /// Offsets of such records that compaction has removed.
     gone: BTreeSet<i64>,
 }
 
@@ -50,19 +50,19 @@ impl Compacted {
         Ok(())
     }
 
-    /// How many records were promised, and are gone since, as newer ones of their keys are there.
+    /// The number of confirmed records that compaction removed in favor of newer ones.
     pub(super) fn gone(&self) -> usize {
         self.gone.len()
     }
 
-    /// Takes the whole log as it was found; it ends at `end`.
+    /// Checks the complete recovered log, whose end offset is `end`.
     pub(super) fn check(&mut self, found: &[Stored], end: i64) -> Result<()> {
         let (mut next, mut there, mut newest) = (0, BTreeSet::new(), [-1; KEYS]);
         for stored in found {
             ensure!(stored.base >= next, "{} behind {next}", stored.base);
             next = stored.last + 1;
             if stored.bytes[COUNT_AT..HEADER_LEN] == [0; 4] {
-                // It only answers for its offsets.
+                // An empty batch only covers removed offsets.
                 continue;
             }
             let number = number_of(stored)?;
@@ -91,7 +91,7 @@ impl Compacted {
     }
 }
 
-/// A record of the key whose turn it is.
+/// A one-record batch. Keys rotate with `number`.
 fn batch(number: usize) -> Bytes {
     let spec = BatchSpec {
         timestamp_ms: timestamp_of(number),
@@ -104,7 +104,7 @@ fn batch(number: usize) -> Bytes {
     spec.build()
 }
 
-/// Appends one record after the other. Its promises are not what a cycle waits for.
+/// Appends records sequentially. These acknowledgements do not count toward a cycle's target.
 pub(super) async fn produce(desk: Desk) -> Result<()> {
     let mut client = RawClient::connect(&desk.address).await?;
     for _ in 0..BATCHES_MAX {

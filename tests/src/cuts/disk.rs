@@ -1,8 +1,8 @@
 //! A file system whose power can be cut: ext4 in an image in memory, mounted through a loop device.
 //!
-//! The cut is ext4's own shutdown without a flush of its journal: from then on the file system does
-//! nothing any more, and what it held in memory only is gone with the mount. What had reached the
-//! image stays. Needs root. `POWER_CUTS_FS=xfs` selects XFS, which has the same ioctl.
+//! A cut is ext4's shutdown ioctl without a journal flush. The file system stops all I/O, and data
+//! that was only in memory is lost at unmount. Data that reached the image survives. Needs root.
+//! `POWER_CUTS_FS=xfs` selects XFS, which has the same ioctl.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -17,13 +17,13 @@ use crate::wallclock::poll_until;
 
 /// Bytes of the image.
 const IMAGE_LEN: u64 = 512 << 20;
-/// Bytes of memory in which it lies: all of it, and what the file system there needs.
+/// Size of the tmpfs that holds the image, including overhead.
 const MEMORY_MIB: u32 = 520;
 const PACE: Duration = Duration::from_millis(100);
-/// How long the helper may take to answer, and an unmount may fail.
+/// How long to wait for the helper's reply, or to retry an unmount.
 const PATIENCE: Duration = Duration::from_mins(2);
-/// Waits for a byte, then calls `EXT4_IOC_SHUTDOWN` (`_IOR('X', 125, u32)`) with
-/// `EXT4_GOING_FLAGS_NOLOGFLUSH` (2). Beside the test, because an ioctl is no safe code.
+/// Waits for a line, then calls `EXT4_IOC_SHUTDOWN` (`_IOR('X', 125, u32)`) with
+/// `EXT4_GOING_FLAGS_NOLOGFLUSH` (2). It is in Perl because an ioctl would need `unsafe` in Rust.
 const HELPER: &str = r#"
 $| = 1;
 sysopen(D, $ARGV[0], 0) or die "open: $!";
@@ -34,7 +34,7 @@ while (<STDIN>) {
 }
 "#;
 
-/// A disk of 512 MiB, of which memory is taken as it is written. Unmounted and gone when dropped.
+/// A sparse 512 MiB disk in memory. It is unmounted and deleted on drop.
 #[derive(Debug)]
 pub struct CutDisk {
     dir: tempfile::TempDir,
@@ -73,12 +73,12 @@ impl CutDisk {
         self.dir.path().join(name)
     }
 
-    /// Where things lie that are not on the disk.
+    /// A directory outside the disk, which power cuts do not affect.
     pub fn beside(&self) -> &Path {
         self.dir.path()
     }
 
-    /// Makes an empty file system in the place of what was there.
+    /// Replaces the disk's contents with an empty file system.
     pub fn format(&self) -> Result<()> {
         ensure!(!self.mounted, "it is mounted");
         let image = self.path("memory").join("image");
@@ -94,7 +94,7 @@ impl CutDisk {
         run(mkfs.arg("-q").arg(&image))
     }
 
-    /// Mounts it; where.
+    /// Mounts the disk and returns the mount point.
     pub fn mount(&mut self) -> Result<PathBuf> {
         let at = self.path("disk");
         let mut mount = Command::new("mount");
@@ -105,7 +105,7 @@ impl CutDisk {
         Ok(at)
     }
 
-    /// Cuts the power; it has no effect any more when this returns.
+    /// Cuts the power. No write reaches the image after this returns.
     pub fn cut(&mut self) -> Result<()> {
         let helper = self.helper.as_mut().context("it is not mounted")?;
         helper.stdin.write_all(b"\n")?;
@@ -114,10 +114,10 @@ impl CutDisk {
         Ok(())
     }
 
-    /// Unmounts it. Nobody may hold a file of it open.
+    /// Unmounts the disk. No process may have a file on it open.
     pub fn unmount(&mut self) -> Result<()> {
         self.close_helper();
-        // Somebody may look at a file for a moment.
+        // Retry, because another process may briefly open a file.
         let mut outcome = Ok(());
         poll_until(PATIENCE, PACE, || {
             outcome = run(Command::new("umount").arg(self.path("disk")));
@@ -138,7 +138,7 @@ impl CutDisk {
 impl Drop for CutDisk {
     fn drop(&mut self) {
         self.close_helper();
-        // Lazily: a process that still ends may hold files open. The loop device goes with it.
+        // Unmount lazily: an exiting process may still hold files. This also frees the loop device.
         if self.mounted {
             let mut umount = Command::new("umount");
             umount.arg("-l").arg(self.path("disk")).status().ok();

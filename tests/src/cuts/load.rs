@@ -1,4 +1,4 @@
-//! Clients that write down what they were promised, until the broker is gone.
+//! Clients that record every acknowledgement until the broker dies.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,22 +18,22 @@ use crate::raw::batch::{BatchSpec, CRC_AT, CRC_FROM, Record};
 use crate::raw::txn::{self, Dialect};
 use crate::raw::{RawClient, fetch, group, ops};
 
-/// Batches of one partition that are sent at most, by its index: some megabytes together.
+/// Maximum batches sent to each partition, a few megabytes in total.
 const BATCHES_MAX: [usize; SIZES.len()] = [150, 60, 10, 3];
-/// Batches of one partition that wait for an answer at once.
+/// Maximum batches in flight per partition.
 const WINDOW: usize = 3;
-/// Transactions and commits of offsets at most.
+/// Maximum number of transactions, and of offset commits.
 const OTHERS_MAX: usize = 25;
 /// Version of Produce without transactions.
 pub(super) const PRODUCE_VERSION: i16 = 9;
-/// How often a request is tried again at most.
+/// Maximum retries of a request.
 const TRIES: u32 = 1000;
-/// Answers that ask for a retry.
+/// COORDINATOR_LOAD_IN_PROGRESS (14), COORDINATOR_NOT_AVAILABLE (15), NOT_COORDINATOR (16),
+/// NOT_ENOUGH_REPLICAS (19) and CONCURRENT_TRANSACTIONS (51).
 const PASSES: [i16; 5] = [14, 15, 16, 19, 51];
-/// Between a request that is asked to come again and the same.
 const PACE: Duration = Duration::from_millis(5);
 
-/// What the clients share.
+/// State shared by the clients.
 #[derive(Debug, Clone)]
 pub(super) struct Desk {
     pub(super) address: String,
@@ -47,8 +47,7 @@ impl Desk {
         self.acks.send_modify(|acks| *acks += 1);
     }
 
-    /// Runs a client until its connection ends; a promise that contradicts another is kept for
-    /// whoever checks.
+    /// Saves the first failed check, because the clients' own errors are ignored after a kill.
     pub(super) fn judge(&self, outcome: Result<()>) -> Result<()> {
         if let Err(error) = &outcome {
             let mut book = self.book.lock();
@@ -75,7 +74,7 @@ pub(super) fn batch(seed: u64, partition: usize, number: usize, size: usize) -> 
     spec.build()
 }
 
-/// What a batch is recognised by.
+/// The CRC and length that identify a batch.
 pub(super) fn sent(batch: &Bytes) -> Sent {
     let mut crc = [0; 4];
     crc.copy_from_slice(&batch[CRC_AT..CRC_FROM]);
@@ -85,7 +84,7 @@ pub(super) fn sent(batch: &Bytes) -> Sent {
     }
 }
 
-/// Code and base offset.
+/// The error code and base offset of the first partition.
 pub(super) fn answer(response: &ProduceResponse) -> Option<(i16, i64)> {
     let partition = response.responses.first()?.partition_responses.first()?;
     Some((partition.error_code, partition.base_offset))
@@ -143,7 +142,7 @@ pub(super) async fn consume(desk: Desk, mut ends: Vec<(i32, i64)>) -> Result<()>
     }
 }
 
-/// Ends one transaction after the other.
+/// Runs transactions sequentially, and aborts every third.
 pub(super) async fn transact(desk: Desk, session: txn::Session, dialect: Dialect) -> Result<()> {
     let mut client = RawClient::connect(&desk.address).await?;
     let (pid, mut epoch) = session;
@@ -177,7 +176,7 @@ pub(super) async fn transact(desk: Desk, session: txn::Session, dialect: Dialect
             let response = client.call(&request, dialect.produce_version()).await?;
             match answer(&response) {
                 Some((0, _)) => break,
-                // The same batch again: it is stored once.
+                // Retrying the same batch is safe, because the broker deduplicates it.
                 Some((code, _)) if PASSES.contains(&code) && tries < TRIES => tries += 1,
                 other => bail!("a transactional Produce: {other:?}"),
             }
@@ -226,7 +225,7 @@ pub(super) async fn commit(desk: Desk) -> Result<()> {
     Ok(())
 }
 
-/// Creates topics and deletes them, and asks for producer ids.
+/// Creates and deletes topics, and requests producer IDs.
 pub(super) async fn administer(desk: Desk, round: u32) -> Result<()> {
     let mut client = RawClient::connect(&desk.address).await?;
     for number in 0..3 {
@@ -248,7 +247,7 @@ pub(super) async fn administer(desk: Desk, round: u32) -> Result<()> {
         if number != 1 {
             continue;
         }
-        // Whether it went is not known until the answer.
+        // The topic's state is unknown until the response arrives.
         desk.book.lock().made.remove(&name);
         ops::delete_topic(&mut client, &name).await?;
         desk.book.lock().gone.insert(name);

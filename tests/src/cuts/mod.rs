@@ -1,11 +1,10 @@
-//! Power cuts under a whole broker on a real file system: whatever was acknowledged or shown is
-//! there afterwards, once, and nothing that was never sent.
+//! Power cuts under a whole broker on a real file system. Everything that was acknowledged or
+//! fetched must survive exactly once, and nothing may appear that was never sent.
 //!
-//! A lane is one disk after the other. Each cycle mounts it, starts a broker on it, checks what was
-//! promised before against what it now serves, lets clients work, cuts the power at a moment that
-//! the seed decides, and kills the broker. In some cycles the broker is killed and started again in
-//! between, and works on; in some the power goes while it starts. The same seed does the same with
-//! the same bytes; how far the broker has come at a given moment is the machine's.
+//! Each worker thread has its own disk. A cycle mounts the disk, starts a broker, checks the
+//! earlier acknowledgements against what it serves, runs clients, cuts the power at a seeded
+//! moment, and kills the broker. Some cycles also kill and restart the broker first, and some cut
+//! the power during startup. The seed fixes the actions and the data, but not the broker's timing.
 
 pub mod disk;
 
@@ -42,36 +41,36 @@ const DATA: &str = "data";
 const DECIDED: &str = "decided";
 const TRANSACTIONAL_ID: &str = "cut-transactions";
 const GROUP: &str = "cut-group";
-/// Cycles on one disk before there is a fresh one.
+/// Cycles before the disk is reformatted.
 const CYCLES_OF_A_DISK: u32 = 5;
-/// How long clients may take to be promised what the plan of a cycle asks for.
+/// How long the clients may take to reach a cycle's target number of acknowledgements.
 const WORK: Duration = Duration::from_mins(2);
 
-/// What is to be done.
+/// Parameters of a run.
 #[derive(Debug, Clone)]
 pub struct Plan {
     /// `--store` of the broker.
     pub store: String,
     /// Further settings of the broker.
     pub settings: Vec<String>,
-    /// Decides everything.
+    /// Seed of all random choices.
     pub seed: u64,
     /// How often the power is cut.
     pub cuts: u32,
 }
 
-/// What was done.
+/// Totals of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Done {
     /// Power cuts.
     pub cuts: u32,
-    /// Those of them that came while a broker started.
+    /// Power cuts during broker startup.
     pub at_start: u32,
     /// Kills followed by a restart and, later, a cut.
     pub kills: u32,
-    /// Promises that were made.
+    /// Acknowledgements received.
     pub promises: u64,
-    /// Records that were promised and then went by compaction.
+    /// Acknowledged records that compaction later removed.
     pub compacted: u64,
 }
 
@@ -85,7 +84,7 @@ impl std::ops::AddAssign for Done {
     }
 }
 
-/// Runs a plan on a thread of its own per lane; an error says with which seed.
+/// Runs the plan on `lanes` threads. An error includes the seed.
 pub fn run(plan: &Plan, lanes: u32) -> Result<Done> {
     let outcomes: Vec<Result<Done>> = std::thread::scope(|scope| {
         let threads: Vec<_> = (0..lanes)
@@ -130,7 +129,8 @@ struct Lane {
     seed: u64,
     random: fastrand::Rng,
     disk: CutDisk,
-    /// A name of the data directory beside the disk, so that the broker's log is not on it.
+    /// A symlink to the data directory from outside the disk, so that the broker's log survives
+    /// cuts.
     data_dir: PathBuf,
     book: Arc<Mutex<Book>>,
     done: Done,
@@ -152,7 +152,7 @@ impl Lane {
         })
     }
 
-    /// Where something happened, with the end of the broker's log.
+    /// Describes where a failure happened, with the end of the broker's log.
     fn place(&self, what: &str) -> String {
         let log = std::fs::read_to_string(self.disk.beside().join("data.log"));
         let log = log.unwrap_or_default();
@@ -166,9 +166,9 @@ impl Lane {
             "log.retention.ms=-1".to_owned(),
             "auto.create.topics.enable=false".to_owned(),
             "group.initial.rebalance.delay.ms=0".to_owned(),
-            // Small, so that files are closed and begun between cuts.
+            // Small, so that files roll between cuts.
             "journal.segment.bytes=4194304".to_owned(),
-            // Always at it, so that cuts come in the middle of compaction.
+            // Compact continuously, so that cuts interrupt compaction.
             "log.cleaner.backoff.ms=20".to_owned(),
         ];
         overrides.extend(self.plan.settings.iter().cloned());
@@ -239,8 +239,8 @@ impl Lane {
         self.disk.unmount()
     }
 
-    /// Lets clients work until they were promised as much as the seed says, then cuts the power
-    /// or only kills the broker.
+    /// Runs clients until a seeded number of acknowledgements, cuts the power if `cut` is set, and
+    /// kills the broker.
     async fn work(&mut self, gateway: &mut Gateway, round: u32, cut: bool) -> Result<()> {
         let (acks, mut promised) = watch::channel(0);
         let desk = Desk {
@@ -265,18 +265,18 @@ impl Lane {
         let jitter = Duration::from_micros(self.random.u64(..4_000));
         let enough = promised.wait_for(|promised| *promised >= wanted);
         let waited = tokio::time::timeout(WORK, enough).await;
-        // When all have ended before, it is as good a moment.
+        // It is fine if all clients finished before reaching the target.
         waited.ok().context("the clients are stuck")?.ok();
         tokio::time::sleep(jitter).await;
         if cut {
             self.disk.cut()?;
-            // What is acknowledged now was durable before, or is a lie.
+            // Anything acknowledged from here on must have been durable before the cut.
             let linger = Duration::from_micros(self.random.u64(..10_000));
             tokio::time::sleep(linger).await;
         }
         gateway.process().kill()?;
         while let Some(ended) = clients.join_next().await {
-            // Its connection is gone; what matters is in the book.
+            // Connection errors are expected. Violations are recorded separately.
             drop(ended.context("a client panicked")?);
         }
         self.done.promises += *promised.borrow();
@@ -292,7 +292,7 @@ impl Lane {
         sessions.first().copied().context("no session")
     }
 
-    /// Checks what is there at the end of a disk's life.
+    /// Runs the last check before the disk is reformatted or dropped.
     async fn settle(&mut self) -> Result<()> {
         self.mount()?;
         let mut gateway = self.start()?;
@@ -309,7 +309,7 @@ impl Lane {
         self.disk.unmount()
     }
 
-    /// Compares what was promised with what is served, and creates what is missing.
+    /// Compares the acknowledged state with what the broker serves, and creates missing topics.
     async fn check(&self, gateway: &Gateway) -> Result<()> {
         let mut client = RawClient::connect(gateway.address()).await?;
         let (made, gone) = {
@@ -356,7 +356,7 @@ impl Lane {
         Ok(())
     }
 
-    /// Creates a topic that is not there; one whose creation was acknowledged is.
+    /// Creates the topic if it is missing, and records its ID.
     async fn create(
         &self,
         client: &mut RawClient,
@@ -405,8 +405,7 @@ async fn whole(client: &mut RawClient, topic: &str, partition: i32) -> Result<(V
     Ok((found, end))
 }
 
-/// Awaits that no transaction is open: the one of the session before is being aborted. At most 2400
-/// times, 50 ms apart.
+/// Waits up to two minutes for the previous session's open transaction to be aborted.
 async fn await_decided(client: &mut RawClient) -> Result<()> {
     let mut pace = tokio::time::interval(Duration::from_millis(50));
     for _ in 0..2400 {

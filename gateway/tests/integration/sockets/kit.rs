@@ -1,4 +1,4 @@
-//! A server with a service double, and raw frames.
+//! A server with a mock service, and helpers for raw frames.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,12 +21,12 @@ use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-/// How long a test waits for what must happen.
+/// How long a test waits for an expected event.
 const PATIENCE: Duration = Duration::from_mins(1);
 
 type Outcome = oneshot::Sender<Staged<ApiResponse>>;
 
-/// Answers ApiVersions; the test decides about everything else.
+/// Responds to ApiVersions, and hands every other request to the test.
 #[derive(Clone)]
 struct Double {
     calls: mpsc::UnboundedSender<(ApiRequest, Outcome)>,
@@ -52,7 +52,7 @@ impl ApiService for Double {
     }
 }
 
-/// What a test may change.
+/// Settings that a test can override.
 pub(crate) struct Setup {
     pub(crate) limits: Limits,
     pub(crate) budget: usize,
@@ -136,7 +136,7 @@ impl Kit {
         self.until_budget(&|taken| taken >= bytes).await;
     }
 
-    /// Waits until requests hold nothing of it.
+    /// Waits until no request holds any of the budget.
     pub(crate) async fn until_free(&self) {
         self.until_budget(&|taken| taken == 0).await;
     }
@@ -155,7 +155,7 @@ impl Kit {
         self.server.connections()
     }
 
-    /// The next request, not yet ordered.
+    /// Returns the next request, whose first stage is still pending.
     async fn call(&self) -> (ApiRequest, Outcome) {
         let mut calls = self.calls.lock().await;
         tokio::time::timeout(PATIENCE, calls.recv())
@@ -169,7 +169,7 @@ impl Kit {
         self.call().await.1
     }
 
-    /// The next request, ordered; the answer is owed.
+    /// Completes the next request's first stage and leaves its response pending.
     pub(crate) async fn next_call(&self) -> Call {
         let (request, outcome) = self.call().await;
         let (answer, later) = oneshot::channel();
@@ -178,7 +178,7 @@ impl Kit {
         Call { request, answer }
     }
 
-    /// Whether no request comes while the server has time to read one.
+    /// Returns whether no request reaches the service within 200 ms.
     pub(crate) async fn no_call(&self) -> bool {
         let mut calls = self.calls.lock().await;
         let wait = Duration::from_millis(200);
@@ -188,7 +188,7 @@ impl Kit {
         }
     }
 
-    /// Waits until as many connections are open.
+    /// Waits until exactly `expected` connections are open.
     pub(crate) async fn until_connections(&self, expected: usize) {
         let reached = async {
             while self.connections() != expected {
@@ -219,7 +219,7 @@ impl Kit {
     }
 }
 
-/// A request whose answer is owed.
+/// A request whose response is pending.
 pub(crate) struct Call {
     request: ApiRequest,
     answer: oneshot::Sender<ApiResponse>,
@@ -268,17 +268,17 @@ pub(crate) fn api_versions_v3(correlation_id: i32) -> Vec<u8> {
     frame(18, 3, correlation_id, b"\x04raw\x041.0\0")
 }
 
-/// Metadata v1 for no topics: it stands alone.
+/// Metadata v1 for no topics. It is exclusive: it overlaps no other request of its connection.
 pub(crate) fn metadata(correlation_id: i32) -> Vec<u8> {
     frame(3, 1, correlation_id, b"\0\0\0\0")
 }
 
-/// Heartbeat v0: several overlap.
+/// Heartbeat v0. Several can be in flight concurrently.
 pub(crate) fn heartbeat(correlation_id: i32) -> Vec<u8> {
     frame(12, 0, correlation_id, b"\0\x01g\0\0\0\x01\0\x01m")
 }
 
-/// Produce v9 of `len` bytes to one partition: several overlap.
+/// Produce v9 of `len` bytes to one partition. Several can be in flight concurrently.
 pub(crate) fn produce(correlation_id: i32, len: usize) -> Vec<u8> {
     let mut body = b"\0\xff\xff\0\0\0\x01\x02\x02t\x02\0\0\0\0".to_vec();
     let mut claim = len + 1;
@@ -298,7 +298,7 @@ pub(crate) struct Answer {
     pub(crate) body: Bytes,
 }
 
-/// The next answer; `None` if the connection is closed or reset.
+/// Reads the next response. Returns `None` if the connection is closed or reset.
 pub(crate) async fn answer(stream: &mut (impl AsyncRead + Unpin)) -> Option<Answer> {
     let read = async {
         let len = stream.read_i32().await.ok()?;

@@ -1,4 +1,4 @@
-//! The shell over real sockets, with a service that the test controls.
+//! The network layer over real sockets, with a service that the test controls.
 
 #![allow(
     clippy::unwrap_used,
@@ -46,7 +46,7 @@ async fn an_unknown_api_versions_steps_down_and_the_connection_goes_on() {
         .await
         .unwrap();
     let answer = kit::answer(&mut client).await.unwrap();
-    // 35, one key: 18 from 0 to 4, in version 0.
+    // A v0 response: UNSUPPORTED_VERSION (35), and ApiVersions (key 18) with versions 0 to 4.
     assert_eq!(&answer.body[..], b"\0\x23\0\0\0\x01\0\x12\0\0\0\x04");
     client.write_all(&api_versions_v3(2)).await.unwrap();
     assert_eq!(kit::answer(&mut client).await.unwrap().correlation_id, 2);
@@ -58,7 +58,7 @@ async fn answers_leave_in_request_order_whatever_order_they_complete_in() {
     let mut client = kit.connect().await;
     let five: Vec<u8> = (1..=5).flat_map(heartbeat).collect();
     client.write_all(&five).await.unwrap();
-    // All five are ordered although none is answered.
+    // All five reach the service before any gets a response.
     let mut calls = Vec::new();
     for _ in 0..5 {
         calls.push(kit.next_call().await);
@@ -120,7 +120,7 @@ async fn what_stands_alone_begins_behind_what_has_no_answer() {
     well.send(()).unwrap();
     kit.next_call().await.answer();
     assert_eq!(kit::answer(&mut client).await.unwrap().correlation_id, 2);
-    // If it goes wrong, nothing begins behind it.
+    // If the first request fails, the second never starts.
     client.write_all(&two).await.unwrap();
     let failed = Some(CloseReason::UnacknowledgedError(47));
     let unsaid = Staged::Unsaid(Box::pin(async { failed }));
@@ -184,7 +184,7 @@ async fn the_pipeline_is_bounded() {
     let many: Vec<u8> = (0..64).flat_map(heartbeat).collect();
     client.write_all(&many).await.unwrap();
     let mut calls = std::collections::VecDeque::new();
-    // The queue, one in the hands of the writer, one waiting for room in the queue.
+    // A full queue, one response held by the writer, and one waiting to enter the queue.
     for _ in 0..gateway::connection::PIPELINE_MAX + 2 {
         calls.push_back(kit.next_call().await);
     }
@@ -276,11 +276,11 @@ async fn a_claimed_length_takes_neither_memory_nor_the_budget_for_long() {
         client.write_all(&claim).await.unwrap();
         liars.push(client);
     }
-    // The budget holds one such frame; all the same an honest one of 20 MiB gets through.
+    // The budget fits only one declared frame, but a real 20 MiB frame still gets through.
     let mut honest = kit.connect().await;
     let body = vec![0_u8; 20 * 1024 * 1024];
     let send = async {
-        // A Produce whose body is garbage: it is refused once it has arrived whole.
+        // A Produce with a garbage body is rejected once it has fully arrived.
         let closed = honest.write_all(&frame(0, 9, 1, &body)).await;
         drop(closed);
         kit::answer(&mut honest).await
@@ -291,18 +291,18 @@ async fn a_claimed_length_takes_neither_memory_nor_the_budget_for_long() {
             .unwrap()
             .is_none()
     );
-    // The liars are still waiting.
+    // The four stalled connections are still open.
     kit.until_connections(4).await;
 }
 
-/// The first 12 bytes of a Produce that claims `len` bytes.
+/// The first 12 bytes of a Produce frame that declares a length of `len`.
 fn claim(len: usize) -> Vec<u8> {
     let mut claim = i32::try_from(len).unwrap().to_be_bytes().to_vec();
     claim.extend_from_slice(&[0, 0, 0, 9, 0, 0, 0, 1]);
     claim
 }
 
-/// A Produce of about `len` bytes that is refused once it has arrived whole: its connection closes.
+/// Sends an invalid Produce of about `len` bytes and expects the connection to close.
 async fn refused(kit: &Kit, len: usize) {
     let mut client = kit.connect().await;
     // It may be closed before all is written.
@@ -330,7 +330,7 @@ async fn what_lacks_little_takes_nothing_from_others() {
     served(&kit).await;
     refused(&kit, 150_000).await;
     kit.until_free().await;
-    // All may go on.
+    // No connection was evicted.
     kit.until_connections(64).await;
 }
 
@@ -352,7 +352,7 @@ async fn a_huge_frame_that_comes_slowly_stops_nobody() {
         served(&kit).await;
         refused(&kit, 700 * 1024).await;
     }
-    // It is beyond the budget, and goes on.
+    // The slow frame is accounted outside the budget, and its connection stays open.
     kit.until_free().await;
     kit.until_connections(1).await;
     trickle.abort();
@@ -368,7 +368,7 @@ async fn who_waits_for_the_one_huge_frame_ends_no_smaller_one() {
     let mut smaller = kit.connect().await;
     smaller.write_all(first).await.unwrap();
     kit.until_taken(100_000).await;
-    // It stalled before the huge one, which makes way all the same.
+    // The smaller frame stalled first, but the huge one is evicted.
     let mut huge = kit.connect().await;
     huge.write_all(&claim(100 << 20)).await.unwrap();
     huge.write_all(&vec![0; 6 << 20]).await.unwrap();
@@ -399,7 +399,7 @@ async fn what_lies_behind_a_request_that_takes_long_is_not_to_blame() {
     let both = [&metadata(2)[..], begins].concat();
     waiting.write_all(&both).await.unwrap();
     let long = kit.next_call().await;
-    // More than there is room for: the first of them make way for the others.
+    // These frames exceed the budget, so the earliest are evicted.
     let mut stalled = Vec::new();
     for _ in 0..24 {
         let mut client = kit.connect().await;
@@ -426,8 +426,8 @@ async fn frames_that_stall_make_way_for_others() {
     const KIB: usize = 1024;
     let kit = Kit::with(|setup| setup.budget = 4 << 20);
     let mut stalled = Vec::new();
-    // Four have room for all that they claim; the fifth goes beyond the budget when it has taken
-    // what is left.
+    // Four frames reserve their full length. The fifth takes the remainder and then continues
+    // outside the budget.
     for taken in [700, 1400, 2100, 2800, 3000] {
         let mut client = kit.connect().await;
         client.write_all(&claim(700 * KIB)).await.unwrap();
@@ -435,7 +435,7 @@ async fn frames_that_stall_make_way_for_others() {
         stalled.push(client);
         kit.until_taken(taken * KIB).await;
     }
-    // Small requests wait for none of them, large ones until they are closed.
+    // Small requests do not wait. Large ones wait until stalled connections are closed.
     served(&kit).await;
     refused(&kit, 40 * KIB).await;
     kit.until_connections(5).await;
@@ -470,7 +470,7 @@ async fn requests_whose_answers_are_not_taken_make_way_for_others() {
         kit.next_call().await.answer_with(response);
     }
     kit.until_taken(2 << 20).await;
-    // One gets what is left, one goes beyond the budget, the third has to wait.
+    // One request takes the remainder, one continues outside the budget, and the third waits.
     let mut others = Vec::new();
     let mut calls = Vec::new();
     for _ in 0..3 {
@@ -490,7 +490,7 @@ async fn requests_whose_answers_are_not_taken_make_way_for_others() {
 async fn large_frames_arrive_whole() {
     let kit = Kit::start();
     let mut client = kit.connect().await;
-    // Client ids may be long: 100 topics of 32,000 bytes each make 3 MB.
+    // 100 topic names of 32,000 bytes each make about 3 MB.
     let mut body = 100_i32.to_be_bytes().to_vec();
     for _ in 0..100 {
         body.extend_from_slice(&32_000_i16.to_be_bytes());
@@ -656,7 +656,7 @@ async fn closes_silence_and_panics_of_the_service() {
     kit.next_staged().await.send(Staged::Close(reason)).unwrap();
     assert!(kit::answer(&mut client).await.is_none());
 
-    // What is unsaid may go well, or not.
+    // A request without a response can succeed or fail later.
     let mut client = kit.connect().await;
     client
         .write_all(&[heartbeat(1), heartbeat(2), heartbeat(3)].concat())
@@ -696,7 +696,7 @@ async fn a_connection_that_goes_away_cancels_no_first_stage() {
     client.write_all(&heartbeat(1)).await.unwrap();
     let staged = kit.next_staged().await;
     drop(client);
-    // The first stage is still awaited by the reader: it can be completed.
+    // The reader still awaits the first stage, so the send succeeds.
     let answer = kit::heartbeat_response();
     assert!(staged.send(Staged::Now(answer)).is_ok());
     kit.until_connections(0).await;
