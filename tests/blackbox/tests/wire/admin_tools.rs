@@ -1,4 +1,4 @@
-//! What admin tools ask of a broker without an authorizer, quotas or users.
+//! Requests that admin tools send to a broker that has no authorizer, quotas or users.
 
 use kafka_protocol::messages as kp;
 

@@ -9,7 +9,7 @@ use kafka_protocol::messages::{
 
 use crate::kit::{Target, on_kafka, text};
 
-/// Key, lowest and highest version of what is served.
+/// API key, lowest version and highest version of every supported API.
 pub(crate) const SERVED: [(i16, i16, i16); 52] = [
     (0, 0, 13),
     (1, 4, 18),
@@ -88,7 +88,7 @@ async fn a07_versions_are_advertised_as_clients_need_them() {
         for row in SERVED {
             let (key, min, max) = row;
             if [2, 8, 9, 27, 35].contains(&key) && on_kafka() {
-                // Kafka's newest needs a newer schema than the decoder has.
+                // Kafka supports one more version than the protocol library has a schema for.
                 assert!(got.contains(&(key, min, max + 1)));
             } else {
                 assert!(got.contains(&row), "v{version}: {row:?}");
@@ -202,7 +202,7 @@ async fn producer_ids_are_fresh_on_every_connection() {
             assert!(seen.insert(id), "{id} twice, round {round}");
         }
     }
-    // Without a transactional id whatever the request claims is ignored.
+    // Without a transactional ID, the request's producer ID, epoch and timeout are ignored.
     for version in 0..=5 {
         let (id, epoch) = if version >= 3 { (77, 3) } else { (-1, -1) };
         let request = init(None, id, epoch).with_transaction_timeout_ms(-7);

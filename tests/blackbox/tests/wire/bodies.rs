@@ -1,4 +1,4 @@
-//! Malformed bodies.
+//! Malformed request bodies.
 
 use bytes::BufMut;
 
@@ -11,7 +11,7 @@ fn put_string(bytes: &mut Vec<u8>, text: &str) {
     bytes.put_slice(text.as_bytes());
 }
 
-/// Metadata v1 with an array of this claimed length.
+/// Metadata v1 whose topic array declares `length` elements.
 fn metadata_v1(length: i32, rest: &[u8]) -> Vec<u8> {
     let mut body = Vec::new();
     body.put_i32(length);
@@ -19,7 +19,7 @@ fn metadata_v1(length: i32, rest: &[u8]) -> Vec<u8> {
     request(3, 1, false, &body)
 }
 
-/// Metadata v9: a compact array of no topics, three flags, and tags given by the row.
+/// Metadata v9 from its raw parts: the compact topic array, three flags and the tagged fields.
 fn metadata_v9(topics: &[u8], flags: [u8; 3], tags: &[u8]) -> Vec<u8> {
     let mut body = Vec::new();
     body.put_slice(topics);
@@ -40,7 +40,7 @@ fn header_tags(tags: &[u8]) -> Vec<u8> {
     request(3, 9, false, &body)
 }
 
-/// Produce v3 down to its array of topics.
+/// Produce v3, up to and including the length of its topic array.
 fn produce_v3(topics: i32) -> Vec<u8> {
     let mut body = Vec::new();
     body.put_i16(-1);
@@ -50,11 +50,11 @@ fn produce_v3(topics: i32) -> Vec<u8> {
     request(0, 3, false, &body)
 }
 
-/// Heartbeat v4 of nobody, with the group given by the row.
+/// Heartbeat v4 with the given raw group ID.
 fn heartbeat_v4(group: &[u8]) -> Vec<u8> {
     let mut body = group.to_vec();
     body.put_i32(0);
-    // The member is empty, the instance null.
+    // Empty member ID, null group instance ID.
     body.put_slice(&[1, 0]);
     body.put_slice(NO_TAGS);
     request(12, 4, true, &body)
@@ -135,7 +135,7 @@ fn tags() -> Vec<Row> {
     ]
 }
 
-/// Many small elements that a decoder would make large.
+/// Requests with many small elements that take far more memory once decoded.
 fn amplifiers() -> Vec<Row> {
     let empty_names = vec![0; 2 * 200_000];
     let few = 10_000;

@@ -1,4 +1,4 @@
-//! Configs of brokers that change while they run: the defaults of topics.
+//! Dynamic broker configs that supply topic defaults.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::configs::{
 use crate::kit::{Target, on_kafka, skipped_on_kafka, text};
 use crate::retention::{MEBIBYTE, SOON, aged, begins_at};
 
-/// Values of a config with their sources: what is in force, and its synonyms.
+/// Name, value and source of a config's synonyms, the effective one first.
 type Shown = Vec<(String, String, i8)>;
 
 fn values(expected: &[(&str, &str, i8)]) -> Shown {
@@ -24,7 +24,7 @@ fn values(expected: &[(&str, &str, i8)]) -> Shown {
         .collect()
 }
 
-/// Nothing, if the resource does not show it.
+/// Returns an empty list if the resource does not have the config.
 async fn shown(client: &mut RawClient, kind: i8, name: &str, key: &str) -> Shown {
     let resource = DescribeConfigsResource::default()
         .with_resource_type(kind)
@@ -45,13 +45,14 @@ async fn shown(client: &mut RawClient, kind: i8, name: &str, key: &str) -> Shown
         (synonym.name.to_string(), value.to_owned(), synonym.source)
     });
     let mut synonyms: Shown = synonyms.collect();
-    // What is in force is the first of them; Kafka reads it a moment later.
+    // The first synonym is the effective value. Kafka reads the synonyms slightly later than the
+    // value, so use the value to stay consistent.
     let value = config.value.as_ref().map_or("", |value| value.as_str());
     (synonyms[0].1, synonyms[0].2) = (value.to_owned(), config.config_source);
     synonyms
 }
 
-/// Until it is shown so: at once here.
+/// Waits for the expected synonyms. Fencepost must return them on the first attempt.
 async fn await_shown(
     client: &mut RawClient,
     (kind, name, key): (i8, &str, &str),
@@ -76,7 +77,7 @@ async fn own_name(client: &mut RawClient) -> String {
     metadata.brokers[0].node_id.0.to_string()
 }
 
-/// Sets a config of the broker of this name.
+/// Sets a config of one broker, or the cluster default if `broker` is empty.
 async fn set(client: &mut RawClient, broker: &str, key: &str, value: &str) {
     let code = change(client, BROKER, broker, &[(key, SET, Some(value))], false).await;
     assert_eq!(code, 0, "{key}={value} of {broker:?}");
@@ -136,7 +137,7 @@ async fn a_broker_takes_the_dynamic_configs_that_kafka_takes() {
             found.push(("log.cleanup.policy", "delete", 5));
         }
         await_shown(&mut client, of, &found).await;
-        // One that is refused, and none is changed.
+        // One rejected entry leaves every config unchanged.
         let entries: [Entry<'_>; 2] = [
             ("log.cleanup.policy", SET, Some("compact")),
             ("num.partitions", SET, Some("7")),
@@ -244,7 +245,7 @@ async fn how_long_records_are_kept_changes_for_all_topics_and_stays_so_after_a_k
     let mut kept = aged(&target, "kept", &forever).await;
     let mut client = aged(&target, "by-default", &[]).await;
     begins_at(&mut client, "by-default", 0).await;
-    // What is set of the one is over what is set of all.
+    // The per-broker value overrides the cluster default.
     set(&mut client, &own, key, "864000000").await;
     set(&mut client, "", key, "86400000").await;
     begins_at(&mut client, "by-default", 0).await;
@@ -260,7 +261,7 @@ async fn how_long_records_are_kept_changes_for_all_topics_and_stays_so_after_a_k
     begins_at(&mut client, "last", 0).await;
 }
 
-/// What was set meant something, perhaps to keep everything.
+/// The invalid config may have been meant to retain records, so falling back to defaults is unsafe.
 #[tokio::test]
 async fn a_broker_whose_configs_do_not_apply_after_a_restart_keeps_all_records() {
     if skipped_on_kafka() {

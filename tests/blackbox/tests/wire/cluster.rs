@@ -160,7 +160,7 @@ async fn producers_are_described() {
     }
 }
 
-/// Code, epoch and end of an epoch.
+/// Sends OffsetForLeaderEpoch. Returns the error code, leader epoch and end offset.
 async fn epoch_end(
     client: &mut RawClient,
     version: i16,
@@ -177,7 +177,7 @@ async fn epoch_end(
         .with_partitions(vec![partition]);
     let mut request = OffsetForLeaderEpochRequest::default().with_topics(vec![topic]);
     if version >= 3 {
-        // A consumer.
+        // Replica ID -1 is a consumer.
         request.replica_id = BrokerId(-1);
     }
     let response = client.call(&request, version).await.unwrap();
@@ -205,7 +205,7 @@ async fn leader_epochs_have_an_end() {
     }
 }
 
-/// What a reader is told who has read up to an offset, the last of it in an epoch.
+/// Fetches from `offset` with `epoch` as the last fetched epoch.
 async fn after(client: &mut RawClient, topic: &str, offset: i64, epoch: i32) -> PartitionData {
     let partition = FetchPartition::default()
         .with_partition(0)
@@ -249,7 +249,7 @@ async fn r16_a_reader_whose_log_parted_is_told_where() {
     }
 }
 
-/// A leader that starts again may have another epoch: then the one before has ended.
+/// A restart may raise the leader epoch, which ends the previous epoch.
 #[tokio::test]
 async fn r16_r21_epochs_before_and_after_a_restart() {
     let target = Target::start(&[]);

@@ -1,4 +1,4 @@
-//! Compacted topics: of every key the newest record stays, where it was.
+//! Compacted topics: the newest record of every key survives and keeps its offset.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,16 +15,16 @@ use crate::kit::{
 use crate::passing::until;
 use crate::reading::fetch_batch;
 
-/// Kafka looks for the first time after `log.initial.task.delay.ms`.
+/// Frequent cleaner and retention checks. Kafka's first runs after `log.initial.task.delay.ms`.
 pub(crate) const SOON: [(&str, &str); 3] = [
     ("log.cleaner.backoff.ms", "100"),
     ("log.retention.check.interval.ms", "100"),
     ("log.initial.task.delay.ms", "100"),
 ];
-/// Segments close soon, so that there is something to be compacted.
+/// Rolls segments quickly, so that there is something to compact.
 pub(crate) const EAGER: [(&str, &str); 2] =
     [("segment.ms", "100"), ("min.cleanable.dirty.ratio", "0.01")];
-/// A record that only makes a segment close.
+/// Key of records that are produced only to roll a segment.
 const TICK: &str = "tick";
 
 /// Offset, key, value.
@@ -49,8 +49,7 @@ pub(crate) async fn set(client: &mut RawClient, topic: &str, key: &str, value: &
     ops::set_config(client, topic, key, value).await.unwrap();
 }
 
-/// The records of one answer and behind which offset it ends, as the client library of somebody
-/// else decodes them.
+/// Decodes fetched batches with an independent library. Returns the records and the next offset.
 fn decoded(bytes: &Bytes) -> (Vec<Seen>, i64) {
     let (mut seen, mut next, mut rest) = (Vec::new(), -1, bytes.clone());
     while rest.len() >= 61 {
@@ -74,7 +73,7 @@ fn decoded(bytes: &Bytes) -> (Vec<Seen>, i64) {
     (seen, next)
 }
 
-/// Everything but ticks.
+/// Reads the whole partition, omitting tick records.
 async fn read_all(client: &mut RawClient, topic: &str) -> Vec<Seen> {
     let (mut all, mut from) = (Vec::new(), 0);
     loop {
@@ -91,7 +90,7 @@ async fn read_all(client: &mut RawClient, topic: &str) -> Vec<Seen> {
     }
 }
 
-/// Makes segments close until nothing but `expected` is left, which is there all the time.
+/// Rolls segments until only `expected` remains. Fails if an expected record ever disappears.
 pub(crate) async fn await_left(client: &mut RawClient, topic: &str, expected: &[Seen]) {
     let mut pace = tokio::time::interval(Duration::from_millis(50));
     let mut found = Vec::new();
@@ -110,7 +109,8 @@ pub(crate) async fn await_left(client: &mut RawClient, topic: &str, expected: &[
     panic!("{topic} has {found:?}");
 }
 
-/// Twenty batches over five keys, a tombstone for one of them; all that was sent, in order.
+/// Produces twenty batches over five keys, then a tombstone for one key. Returns all records in
+/// order.
 async fn fill(client: &mut RawClient, topic: &str) -> Vec<Seen> {
     let mut sent = Vec::new();
     for n in 0..20_i64 {
@@ -140,7 +140,7 @@ fn newest(sent: &[Seen]) -> Vec<Seen> {
     newest
 }
 
-/// A topic that was filled before it came to be compacted.
+/// Fills a new topic, then enables compaction on it.
 async fn filled(target: &Target, topic: &str, configs: &[(&str, &str)]) -> (RawClient, Vec<Seen>) {
     let configs: Vec<_> = EAGER.iter().chain(configs).copied().collect();
     let mut client = target.with_configs(topic, 1, &configs).await;
@@ -164,13 +164,13 @@ async fn the_newest_record_of_every_key_stays_where_it_was() {
     let check = async |client: &mut RawClient| {
         let starts = ops::list_offsets(client, "newest", 1, ops::EARLIEST).await;
         assert_eq!(starts.unwrap(), [0]);
-        // Who asks for what is gone gets what comes next.
+        // A fetch at a removed offset returns the next surviving record.
         for from in 0..=left[0].0 {
             let (seen, _) = decoded(&fetch_batch(client, "newest", from).await);
             let first = seen.iter().find(|(offset, ..)| *offset >= from);
             assert_eq!(first, left.first(), "from {from}");
         }
-        // The record is gone; that it was written is known.
+        // The record was removed, but its retry is still recognized as a duplicate.
         assert_eq!(produce(client, "newest", own.clone()).await, (0, 0));
         let next = keyed(P(id, epoch, 2, 0), now_ms(), &[("k0", Some("gap"))]);
         assert_eq!(produce(client, "newest", next).await.0, 45);
@@ -179,7 +179,7 @@ async fn the_newest_record_of_every_key_stays_where_it_was() {
     if on_kafka() {
         return;
     }
-    // A pass is counted a moment after readers see what it left.
+    // The metrics are updated shortly after the result of a pass becomes visible.
     until("counted", || {
         let value = |what: &str| counter(&target, &format!("fencepost_compaction{what} "));
         let kept = value("_kept_bytes_total");
@@ -206,7 +206,7 @@ async fn a_tombstone_goes_after_its_time() {
     left.retain(|(_, _, value)| value.is_some());
     assert_eq!(left.len(), 4);
     await_left(&mut gone, "tombstone-gone", &left).await;
-    // By default it stays for a day.
+    // The default `delete.retention.ms` is one day.
     await_left(&mut kept, "tombstone-kept", &newest(&sent)).await;
 }
 
@@ -250,7 +250,7 @@ async fn a_trickle_of_records_does_not_keep_its_first_one_young() {
             if read_all(&mut client, key).await.len() < sent {
                 break;
             }
-            // So many are still one piece to the store.
+            // Below this count the store still tracks all the batches as one unit.
             assert!(sent < 200, "{key} does not count");
         }
     }
@@ -348,7 +348,7 @@ async fn the_broker_says_what_holds_for_topics_that_say_nothing() {
 #[tokio::test]
 async fn nothing_is_compacted_where_it_is_switched_off() {
     if skipped_on_kafka() {
-        // There it is deprecated.
+        // Kafka has deprecated `log.cleaner.enable`.
         return;
     }
     let settings: Vec<_> = SOON

@@ -16,7 +16,7 @@ fn stamp() -> i64 {
     P(-1, -1, -1, 0).spec().timestamp_ms
 }
 
-/// A batch in gzip, lz4 and zstd. A record is its time after [`stamp`] and its offset delta.
+/// One batch each in gzip, lz4 and zstd. A record is its time after [`stamp`] and its offset delta.
 fn in_each_codec(records: &[(i64, i64)], header_time: i64) -> [Bytes; 3] {
     let count = records.len().try_into().unwrap();
     let one = |(late, delta): &(i64, i64)| record_at(*late, 0, *delta, -1, &[0]);
@@ -50,7 +50,7 @@ async fn retention_and_search_go_by_the_records_not_the_header() {
             topics.push(topic);
         }
     }
-    // Once this one is deleted, retention has looked at the others too.
+    // Once this record is deleted, retention has checked the other topics too.
     let mut client = target.with_configs("old", 1, &week).await;
     let [_, batch, _] = in_each_codec(&[(old, 0)], -1);
     assert_eq!(produce(&mut client, "old", batch).await, (0, 0));
@@ -145,7 +145,7 @@ async fn a_batch_may_expand_to_64_mib() {
     }
 }
 
-/// The batch as a new topic with these configs stores it.
+/// Produces the batch to a new topic with these configs and returns the stored bytes.
 async fn stored(target: &Target, topic: &str, configs: &[(&str, &str)], batch: Bytes) -> Bytes {
     let mut client = target.with_configs(topic, 1, configs).await;
     assert_eq!(produce(&mut client, topic, batch).await, (0, 0), "{topic}");
@@ -156,7 +156,7 @@ async fn stored(target: &Target, topic: &str, configs: &[(&str, &str)], batch: B
 async fn batches_are_recompressed() {
     let target = Target::start(&[("compression.type", "snappy")]);
     let plain = text();
-    // Each topic gets what the one before stored, so every codec is read too.
+    // Each topic receives the batch that the previous one stored, so every codec is also decoded.
     let mut batch = stored(&target, "by-default", &[], plain.clone()).await;
     assert_eq!(batch[22] & 7, 2);
     for (name, codec) in [

@@ -1,4 +1,4 @@
-//! AlterConfigs and IncrementalAlterConfigs: what is stored is in force, or is refused.
+//! AlterConfigs and IncrementalAlterConfigs: a config either takes effect or is rejected.
 
 use std::time::Duration;
 
@@ -79,8 +79,8 @@ async fn shown(client: &mut RawClient, topic: &str, key: &str) -> (String, i8) {
     )
 }
 
-/// Produces until the answer has `code`: at once here, soon on Kafka, whose brokers follow their
-/// controller. The time that the broker stamped.
+/// Produces until the response has `code`, and returns its log append time. Only Kafka gets
+/// retries, because its brokers learn of config changes asynchronously.
 pub(crate) async fn produces(client: &mut RawClient, topic: &str, batch: Bytes, code: i16) -> i64 {
     let mut pace = tokio::time::interval(Duration::from_millis(50));
     let tries = if on_kafka() { 200 } else { 1 };
@@ -182,7 +182,7 @@ async fn how_far_timestamps_may_lie_changes_at_run_time() {
     produces(&mut client, "alter-times", stamped(future), 0).await;
     assert_eq!(set(&mut client, "alter-times", after, "60000").await, 0);
     produces(&mut client, "alter-times", stamped(future), 32).await;
-    // Not the time of the other batches: the suite may run for longer than a minute.
+    // Use a fresh timestamp: the suite's shared one may be more than a minute old.
     produces(&mut client, "alter-times", stamped(now_ms()), 0).await;
 }
 
@@ -232,7 +232,7 @@ async fn the_old_request_replaces_everything() {
     }
 }
 
-/// Until a config shows this value and source: at once here.
+/// Waits until a config has this value and source. Fencepost must return them on the first attempt.
 async fn await_value(client: &mut RawClient, topic: &str, key: &str, wanted: (&str, i8)) {
     let mut pace = tokio::time::interval(Duration::from_millis(50));
     let tries = if on_kafka() { 200 } else { 1 };
@@ -438,8 +438,7 @@ async fn requests_that_contradict_themselves_are_refused() {
     produces(&mut client, "alter-bad", of_bytes(2000), 0).await;
 }
 
-/// Every config that is accepted for more than what happens anyhow, and the test that sets it and
-/// sees its effect.
+/// Every topic config that has an effect, and the test that sets it and checks that effect.
 const EFFECTS: [(&str, &str); 17] = [
     (
         "cleanup.policy",

@@ -1,5 +1,5 @@
-//! Damaged files: reported with their path, answered with a retriable code, never overwritten;
-//! what is healthy goes on.
+//! Corrupt files are reported with their path, cause a retriable error, and are never overwritten.
+//! Healthy topics stay available.
 
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -22,7 +22,7 @@ use crate::kit::{P, Target, differs, end_of, now_ms, plain, produce, skipped_on_
 use crate::passing::until;
 use crate::reading::{fetch_batch, fetch_request, partitions};
 
-/// Stops the gateway hard, runs `harm` on its data directory, and starts it again.
+/// Kills the gateway, runs the closure on its data directory, and restarts it.
 fn harmed(target: &Target, harm: impl FnOnce(&Path)) {
     target.gateway(|gateway, data_dir| {
         gateway.process().kill().unwrap();
@@ -76,7 +76,7 @@ async fn a_damaged_topic_file_takes_one_topic_offline() {
     let listed = ops::list_offsets(&mut client, "hurt", 1, ops::LATEST).await;
     let listed = listed.unwrap_err().to_string();
     assert!(listed.contains("ListOffsets hurt-0: 56 "), "{listed}");
-    // Asking for it must not make an empty topic in its place.
+    // Metadata must not auto-create an empty topic in its place.
     let asked = ops::metadata(&mut client, "hurt").await.unwrap();
     assert_eq!(asked.topics[0].error_code, 5);
     let created = ops::create_topic(&mut client, "hurt", 1, &[]).await;
@@ -98,7 +98,7 @@ async fn a_damaged_topic_file_takes_one_topic_offline() {
     });
 }
 
-/// Journal files with their lengths, oldest first.
+/// Paths of the journal files, oldest first.
 fn journals(data_dir: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for shard in fs::read_dir(data_dir.join("__store")).unwrap() {
@@ -112,7 +112,7 @@ fn journals(data_dir: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// Turns a bit of the first place in the journals that holds `needle`; the file.
+/// Flips one bit in the first occurrence of `needle` in the journals. Returns that file.
 fn flip(data_dir: &Path, needle: &[u8]) -> PathBuf {
     for path in journals(data_dir) {
         let content = fs::read(&path).unwrap();
@@ -144,7 +144,7 @@ async fn a_flipped_bit_in_the_journal_is_never_served() {
     let mut spec = P(-1, -1, -1, 0).spec();
     spec.records = vec![Record::value(&b"the value that will be damaged"[..])];
     assert_eq!(produce(&mut client, "flipped", spec.build()).await, (0, 0));
-    // The journal rolls: the place lies in an old, sealed file.
+    // Roll the journal, so that the record ends up in an old, sealed file.
     let mut filler = P(-1, -1, -1, 0).spec();
     filler.records = vec![Record::value(vec![b'f'; 200_000])];
     for offset in 0..20 {
@@ -226,7 +226,7 @@ fn scribble(dir: &Path) {
     }
 }
 
-/// The directory of sled within `index`, where the id of the cluster lies too.
+/// The sled directory inside `index`, which also holds the cluster ID.
 fn sled(index: &Path) -> PathBuf {
     let found = fs::read_dir(index).unwrap().map(|entry| entry.unwrap());
     let mut directories = found.map(|entry| entry.path()).filter(|path| path.is_dir());
@@ -255,7 +255,7 @@ async fn a_volume_of_another_cluster_is_refused() {
     assert_eq!(end_of(&mut target.connect().await, "remembered").await, 1);
 }
 
-/// Whether the only shard is offline, as people and clients see it; `path` is why.
+/// Asserts that clients and operators see the only shard as offline, with `path` as the cause.
 async fn is_offline(target: &Target, topic: &str, path: &str) {
     let mut client = target.connect().await;
     assert_eq!(produced(&mut client, topic).await, 56);
@@ -302,7 +302,7 @@ async fn a_journal_file_that_is_gone_after_a_kill_takes_its_shard_offline() {
     assert_eq!(end_of(&mut target.connect().await, "acknowledged").await, 1);
 }
 
-/// The bytes of the copies in quarantine whose name has `part` in it.
+/// Contents of the quarantined files whose name contains `part`.
 fn copies(data_dir: &Path, part: &str) -> Vec<Vec<u8>> {
     let Ok(dir) = fs::read_dir(data_dir.join("__cluster/quarantine")) else {
         return Vec::new();
@@ -312,17 +312,17 @@ fn copies(data_dir: &Path, part: &str) -> Vec<Vec<u8>> {
     of.map(|entry| fs::read(entry.path()).unwrap()).collect()
 }
 
-/// Ways in which a file can be damaged: garbage, nothing, and half of it.
+/// Ways to corrupt a file: overwrite it with garbage, empty it, or cut it in half.
 const HARMS: [&str; 3] = ["garbage", "empty", "half"];
 
-/// Damages a file, and returns what it holds then.
+/// Corrupts a file and returns its new content.
 fn harm(path: &Path, how: &str) -> Vec<u8> {
     let whole = fs::read(path).unwrap();
     let harmed = match how {
         "garbage" => b"{\"later\": no json".to_vec(),
         "empty" => Vec::new(),
         _ => {
-            // Of its content: behind that is a checksum.
+            // Halve the content, without the whitespace checksum that follows it.
             let content = whole.trim_ascii_end();
             content[..content.len() / 2].to_vec()
         }
@@ -341,7 +341,7 @@ async fn a_damaged_json_file_of_a_shard_takes_it_offline_and_is_kept() {
             let target = Target::start(&[]);
             let mut client = target.with_topic("sealed", 1).await;
             assert_eq!(produce(&mut client, "sealed", plain(1)).await, (0, 0));
-            // Files of an earlier process are sealed.
+            // A restart seals the previous process's journal files.
             target.kill_and_restart();
             let path = format!("__store/shard-0/{name}");
             let (mut whole, mut harmed_bytes) = (Vec::new(), Vec::new());
@@ -391,7 +391,7 @@ async fn damaged_producer_ids_are_not_given_out_and_nothing_else_stops() {
             (14, -1),
             "{how}"
         );
-        // Who has an id goes on, and so do all others.
+        // Producers that have an ID, and those that need none, are unaffected.
         let sent = produce(&mut client, "numbered", P(id, epoch, 1, 1).batch()).await;
         assert_eq!(sent, (0, 1));
         still_works(&mut client, "numbered").await;
@@ -409,7 +409,7 @@ async fn damaged_producer_ids_are_not_given_out_and_nothing_else_stops() {
     }
 }
 
-/// The log holds all that is in these files: they count as none, and are written anew.
+/// These files are derived from the log, so corrupt ones are ignored and rewritten.
 #[tokio::test]
 async fn damaged_snapshots_and_manifests_cost_nothing_but_a_replay() {
     if skipped_on_kafka() {
@@ -432,7 +432,7 @@ async fn damaged_snapshots_and_manifests_cost_nothing_but_a_replay() {
         }
         let mut left = Vec::new();
         target.gateway(|gateway, data_dir| {
-            // An orderly stop writes all three.
+            // A clean shutdown writes all three files.
             assert!(gateway.stop().unwrap().success());
             for file in files {
                 let path = data_dir.join("snapped/0").join(file);
@@ -448,7 +448,7 @@ async fn damaged_snapshots_and_manifests_cost_nothing_but_a_replay() {
         }
         let skipped = produce(&mut client, "snapped", P(7, 0, 9, 1).batch()).await;
         assert_eq!(skipped.0, 45, "{how}");
-        // An empty file is how other writers say that there is no snapshot.
+        // Other implementations write an empty file to mean "no snapshot".
         let damaged = if how == "empty" { 0 } else { 3 };
         assert_eq!(counter(&target, "fencepost_damaged_files "), damaged);
         target.gateway(|gateway, data_dir| {
@@ -471,8 +471,8 @@ async fn damaged_snapshots_and_manifests_cost_nothing_but_a_replay() {
     }
 }
 
-/// A journal whose end is cut off looks like one that was written no further; what was durable is
-/// told by the snapshot.
+/// A truncated journal looks like one that simply ends there. Only the snapshot shows that more
+/// records were durable.
 #[tokio::test]
 async fn a_log_that_lost_its_end_is_reported() {
     if skipped_on_kafka() {
@@ -518,7 +518,8 @@ fn longest_journal(data_dir: &Path) -> PathBuf {
         .unwrap()
 }
 
-/// Some clients look at the partitions only, and begin from the start where one has no offset.
+/// Some clients check only the per-partition errors, and restart from the beginning if a partition
+/// has no offset.
 #[tokio::test]
 async fn a_group_that_cannot_be_read_is_an_error_at_each_partition() {
     if skipped_on_kafka() {
@@ -589,7 +590,8 @@ async fn compaction_goes_on_behind_a_damaged_file_and_brings_no_deleted_key_back
     let tombstone = send(&mut client, "table", "deleted", None).await;
     set(&mut client, "table", "delete.retention.ms", "0").await;
     set(&mut client, "table", "cleanup.policy", "compact").await;
-    // A tombstone would go with the second pass; the last ones know nothing of those before.
+    // The second pass would normally remove the tombstone and resurrect the key. The passes after
+    // the restart have no state from the earlier ones.
     for pass in 0..6 {
         if pass == 3 {
             target.kill_and_restart();

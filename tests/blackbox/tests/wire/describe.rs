@@ -79,7 +79,7 @@ async fn page(
     client.call(&request, 0).await.unwrap()
 }
 
-/// Name, code and partitions of every topic, and where the next page begins.
+/// Name, error code and partitions of every topic, and the next cursor.
 type Page = (Vec<(String, i16, Vec<i32>)>, Option<(String, i32)>);
 
 fn seen(response: &DescribeTopicPartitionsResponse) -> Page {
@@ -137,7 +137,7 @@ async fn topics_are_described_page_by_page() {
     assert_eq!(partition.eligible_leader_replicas, Some(Vec::new()));
     assert_eq!(partition.last_known_elr, Some(Vec::new()));
     assert!(partition.offline_replicas.is_empty());
-    // Without names: all of them, from the cursor on.
+    // An empty topic list means all topics, starting at the cursor.
     let response = page(&mut client, &[], 2, Some(("page-a", 1))).await;
     assert_eq!(seen(&response).0[0], one("page-a", &[1, 2]));
 }
@@ -195,7 +195,7 @@ async fn describe(
     result
 }
 
-/// Name, type, default, and the broker's key of it, of every topic config of Kafka 4.3.1.
+/// Name, type, default and broker synonym of every topic config of Kafka 4.3.1.
 const TOPIC_CONFIGS: [(&str, i8, &str, &str); 33] = [
     ("cleanup.policy", 7, "delete", "log.cleanup.policy"),
     ("compression.gzip.level", 3, "-1", "compression.gzip.level"),
@@ -317,7 +317,7 @@ async fn a_topic_shows_every_config_of_kafka() {
         assert_eq!(names, TOPIC_CONFIGS.map(|(name, ..)| name));
         for (name, config_type, default, broker) in TOPIC_CONFIGS {
             let config = &configs[name];
-            // The suite keeps old records, and a fresh 4.3 sets this one for its brokers.
+            // The suite sets `log.retention.ms`, and a new Kafka 4.3 cluster sets this one.
             let of_kafka = on_kafka() && name == "min.insync.replicas";
             let set = of_kafka || name == "retention.ms";
             let broker = match name {
@@ -426,7 +426,7 @@ async fn the_broker_shows_its_keys() {
     assert_eq!((none_set.error_code, none_set.configs.len()), (0, 0));
 }
 
-/// Also those that have no effect here.
+/// Includes the configs that have no effect in Fencepost.
 #[tokio::test]
 async fn the_broker_shows_every_key_of_kafkas() {
     let target = Target::shared();
@@ -467,7 +467,7 @@ async fn the_broker_shows_every_key_of_kafkas() {
         let documented = config.documentation.as_ref();
         assert!(documented.is_some_and(|text| !text.is_empty()), "{name}");
     }
-    // Two names of one key.
+    // `broker.id` is an alias of `node.id`.
     assert_eq!(configs["broker.id"].value, configs["node.id"].value);
     assert_eq!(configs["broker.id"].config_type, 3);
 }

@@ -1,4 +1,4 @@
-//! Several faults in one Produce: the first of Kafka's checks that fails decides the code.
+//! A Produce with several faults gets the error code of the first failing check in Kafka's order.
 
 use blackbox::raw::batch::Record;
 use blackbox::raw::ops;
@@ -10,7 +10,7 @@ use crate::kit::{P, Target, codes, differs, end_of, on_kafka, plain, produce_req
 
 const TOPIC: &str = "order-of-errors";
 
-/// Request version, request, code of its only partition.
+/// Description, request version, request, and expected error code of its only partition.
 type Row = (&'static str, i16, ProduceRequest, i16);
 
 fn one(topic: &str, partition: i32, records: Bytes) -> ProduceRequest {
@@ -163,7 +163,7 @@ async fn the_first_check_that_fails_decides() {
         assert_eq!(codes(&response), [code], "{what}");
     }
     assert_eq!(end_of(&mut client, TOPIC).await, 1);
-    // None of it touched the window.
+    // The rejected batches did not change the producer's sequence.
     let next = client.call(&one(TOPIC, 0, P(9, 1, 1, 1).batch()), 9).await;
     assert_eq!(codes(&next.unwrap()), [0]);
     target.log_is_clean(&[]);
@@ -180,14 +180,14 @@ async fn t34_a_transactional_batch_without_an_id_refuses_every_partition() {
         let response = client.call(&request, version).await.unwrap();
         assert_eq!(codes(&response), [53, 53], "v{version}");
     }
-    // With an id that no coordinator knows.
+    // A transactional ID that no coordinator knows.
     let id = TransactionalId(text("nobody"));
     let request = produce_request("t34", &[(0, Some(transactional))]);
     let request = request.with_transactional_id(Some(id));
     let mut code = 19;
     let mut pace = tokio::time::interval(std::time::Duration::from_millis(50));
-    // Retriable while the coordinator is not up, or slow: Kafka's may first have to create its
-    // topic.
+    // NOT_ENOUGH_REPLICAS (19) is returned while the coordinator is unavailable or slow. Kafka may
+    // first have to create its transaction topic.
     let looks = if on_kafka() { 100 } else { 600 };
     for _ in 0..looks {
         pace.tick().await;
@@ -216,7 +216,7 @@ async fn a_partition_named_twice_loses_nothing_silently() {
     let expected = differs("partition-twice", vec![0, 0], vec![87, 0, 87]);
     let mut got = codes(&response);
     if expected.len() == 2 {
-        // One answer each, in the order of a hash map.
+        // Kafka responds once per partition, in hash map order.
         got.sort_unstable();
     }
     assert_eq!(got, expected);

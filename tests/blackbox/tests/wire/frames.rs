@@ -22,7 +22,8 @@ fn with_client_id(length: i16, bytes: &[u8]) -> Vec<u8> {
     framed(&body)
 }
 
-/// The answer to a version of ApiVersions that nobody knows: v0, 35, only itself.
+/// Response to an unknown ApiVersions version: v0, UNSUPPORTED_VERSION (35), listing only
+/// ApiVersions itself.
 fn step_down(correlation_id: i32) -> Vec<u8> {
     let mut body = Vec::new();
     body.put_i32(correlation_id);
@@ -34,7 +35,7 @@ fn step_down(correlation_id: i32) -> Vec<u8> {
     body
 }
 
-/// ApiVersions v3 refused: 42 and no keys. Header v0, flexible body.
+/// ApiVersions v3 response with INVALID_REQUEST (42) and no keys. Header v0, flexible body.
 fn no_keys(correlation_id: i32) -> Vec<u8> {
     let mut body = Vec::new();
     body.put_i32(correlation_id);
@@ -62,7 +63,7 @@ fn sizes() -> Vec<Row> {
             Seen::Waits,
         ),
     ];
-    // With the header of a request that has no use for it.
+    // The largest size, for an API that never needs it.
     let mut large = claim(104_857_600);
     large.put_slice(&header(API_VERSIONS, 0, 1, false));
     rows.push(

@@ -1,5 +1,6 @@
-//! Fsyncs are counted, never timed: nothing is acknowledged without one. How many requests share
-//! one is a matter of the disk; tests/delays.rs has one that can be held.
+//! Nothing is acknowledged without an fsync. These tests count fsyncs and never time them. How many
+//! requests share one depends on the disk; `tests/tests/whitebox/delays.rs` tests that with a disk
+//! it can pause.
 
 use blackbox::raw::{RawClient, ops};
 use kafka_protocol::messages::ProduceRequest;
@@ -24,7 +25,7 @@ fn counted(target: &Target) -> (u64, u64) {
     )
 }
 
-/// Sends `count` batches of one producer, never more than `in_flight` unanswered.
+/// Sends `count` batches from one producer, with at most `in_flight` outstanding.
 async fn pipelined(mut client: RawClient, topic: &str, id: i64, count: i32, in_flight: i32) {
     let mut sent = 0;
     for answered in 0..count {
@@ -67,7 +68,7 @@ async fn sixty_four_connections_are_synced() {
     }
     let (fsyncs, requests) = counted(&target);
     let running = (0..).zip(clients).map(|(id, client)| {
-        // One in flight each: what is shared is shared between connections.
+        // One in flight each, so an fsync can be shared only across connections.
         pipelined(client, "many-fsyncs", id, 50, 1)
     });
     futures_util::future::join_all(running).await;

@@ -1,5 +1,5 @@
-//! A full disk: retriable answers while it is full, service by itself when there is space again,
-//! and nothing acknowledged that is not there. Needs the right to mount a tmpfs.
+//! On a full disk, clients get retriable errors and no acknowledged record is lost. The broker
+//! recovers by itself once space is freed. Needs permission to mount a tmpfs.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -38,7 +38,7 @@ impl SmallDisk {
         Self(at.to_owned())
     }
 
-    /// Leaves no byte free, but for what the file system keeps.
+    /// Fills the file system to the last available byte.
     fn fill(&self) {
         let mut ballast = File::create(self.0.join("ballast")).unwrap();
         let mut block = vec![7; 1 << 16];
@@ -56,12 +56,12 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // Lazily: a process that still ends may hold files open.
+        // Lazy unmount: an exiting process may still hold files open.
         Command::new("umount").arg("-l").arg(&self.0).status().ok();
     }
 }
 
-/// A broker with small files, so that what it gives back is seen soon.
+/// Starts a broker with small journal files, so that it reclaims space quickly.
 fn start(data_dir: &Path) -> Gateway {
     let options = GatewayOptions {
         overrides: vec!["journal.segment.bytes=1048576".to_owned()],
@@ -76,7 +76,7 @@ fn batch(sequence: i32) -> bytes::Bytes {
     spec.build()
 }
 
-/// Sends until the code is `wanted`, for a minute; every other one must be retriable.
+/// Retries for up to a minute until the error code is in `wanted`. Any other must be retriable.
 async fn until(client: &mut RawClient, topic: &str, sequence: i32, wanted: &[i16]) -> (i16, i64) {
     let mut pace = tokio::time::interval(Duration::from_millis(50));
     for _ in 0..1200 {
@@ -101,7 +101,7 @@ async fn a_full_disk_is_answered_and_forgiven() {
     let dir = tempfile::tempdir().unwrap();
     let disk = SmallDisk::mount(&dir.path().join("disk"), 48);
     let mut gateway = start(&disk.0.join("data"));
-    // The log of the process grows on the same disk; what it can't write is lost, not fatal.
+    // The broker's own log is on the same disk. Failing to write it loses lines but is not fatal.
     let mut client = RawClient::connect(gateway.address()).await.unwrap();
     ops::create_topic(&mut client, "filled", 1, &[])
         .await
@@ -114,7 +114,7 @@ async fn a_full_disk_is_answered_and_forgiven() {
     }
     for round in 0..3 {
         disk.fill();
-        // Some fit into what was allocated; then none does.
+        // The first few batches fit into space that was already allocated.
         loop {
             let (code, base) = until(&mut client, "filled", next, &[0, 7, 56]).await;
             if code != 0 {
@@ -124,7 +124,7 @@ async fn a_full_disk_is_answered_and_forgiven() {
             next += 1;
             assert!(next < 2000, "the disk never gets full");
         }
-        // Reading goes on, and so does everything that needs no space.
+        // Reads still work.
         let stored = fetch_batch(&mut client, "filled", i64::from(next) - 1).await;
         assert_eq!(stored[..8], (i64::from(next) - 1).to_be_bytes());
         assert!(gateway.process().is_running().unwrap());
@@ -163,7 +163,7 @@ async fn what_needs_space_is_refused_with_a_retry() {
         "{refused}"
     );
     disk.free();
-    // What met the full disk behind these answers may be about to be opened again.
+    // Files that hit the full disk in the background may still have to be reopened.
     let mut pace = tokio::time::interval(Duration::from_millis(50));
     for _ in 0..1200 {
         pace.tick().await;
@@ -187,7 +187,7 @@ async fn a_full_disk_is_shown_and_said_once() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
-    // The log of the process lies beside the disk, not on it.
+    // The broker's own log is outside the small disk.
     let disk = SmallDisk::mount(&dir.path().join("data"), 48);
     let gateway = start(&disk.0);
     let admin = |path: &str| get(&gateway.admin_address(), path);
@@ -224,13 +224,14 @@ async fn a_full_disk_is_shown_and_said_once() {
         let said = |what: &str| log.lines().filter(|line| line.contains(what)).count();
         assert_eq!(said("the disk is full"), round, "{log}");
         assert_eq!(said("disk space is available again"), round, "{log}");
-        // Nothing is said for each of twenty refusals.
+        // The twenty rejections are not logged individually.
         let loud = |line: &&str| line.contains("ERROR") || line.contains("WARN");
         assert!(log.lines().filter(loud).count() < 10 * round, "{log}");
     }
 }
 
-/// Topic `kept` with a few records; then the disk is full.
+/// Creates topic `kept`, fills the disk, and produces until a batch is rejected. Returns the number
+/// of acknowledged batches.
 async fn filled(disk: &SmallDisk) -> (Gateway, i32) {
     let gateway = start(&disk.0);
     let mut client = RawClient::connect(gateway.address()).await.unwrap();
@@ -251,7 +252,7 @@ async fn filled(disk: &SmallDisk) -> (Gateway, i32) {
     }
 }
 
-/// Every record that was acknowledged is there, and the one that was refused comes behind them.
+/// Asserts that every acknowledged batch is stored, and that the rejected one can follow them.
 async fn has_kept(gateway: &Gateway, acknowledged: i32) {
     let mut client = RawClient::connect(gateway.address()).await.unwrap();
     for offset in 0..acknowledged {
@@ -263,7 +264,7 @@ async fn has_kept(gateway: &Gateway, acknowledged: i32) {
     assert_eq!(sent, (0, i64::from(acknowledged)));
 }
 
-/// Waits until the process has said that it waits for space; where its admin port is.
+/// Waits until startup has logged `times` times that it needs space. Returns the admin address.
 async fn waits_for_space(gateway: &mut Gateway, times: usize) -> String {
     let mut pace = tokio::time::interval(Duration::from_millis(50));
     loop {
@@ -287,7 +288,7 @@ async fn a_broker_that_is_killed_on_a_full_disk_comes_back_with_the_space() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
-    // The log of the process lies beside the disk, not on it.
+    // The broker's own log is outside the small disk.
     let disk = SmallDisk::mount(&dir.path().join("data"), 48);
     let (mut gateway, acknowledged) = filled(&disk).await;
     for round in 1..=2 {
@@ -303,7 +304,7 @@ async fn a_broker_that_is_killed_on_a_full_disk_comes_back_with_the_space() {
         assert_eq!(get(&admin, "/livez").status, 200);
         let others = get(&admin, "/api/v1/transactions");
         assert_eq!(others.status, 503, "{others:?}");
-        // Clients are not kept waiting.
+        // Clients are disconnected instead of left waiting.
         let mut client = RawClient::connect(gateway.address()).await.unwrap();
         let turned_away = ops::api_versions(&mut client).await.unwrap_err();
         let turned_away = format!("{turned_away:#}");
@@ -316,7 +317,7 @@ async fn a_broker_that_is_killed_on_a_full_disk_comes_back_with_the_space() {
     assert_eq!(ready.status, 200, "{ready:?}");
     let log = gateway.log().unwrap();
     let loud = log.lines().filter(|line| line.contains("ERROR"));
-    // That the disk is full, for the first process; that and what waits, for the two others.
+    // One "disk is full" from each of three processes, and one "waiting" from the last two.
     assert_eq!(loud.count(), 5, "{log}");
     assert!(gateway.stop().unwrap().success());
 }
@@ -352,7 +353,7 @@ async fn a_broker_that_has_filled_its_disk_by_itself_starts_on_it() {
         let stored = fetch_batch(&mut client, "kept", i64::from(offset)).await;
         assert_eq!(stored[..8], i64::from(offset).to_be_bytes());
     }
-    // A start may have given back what was reserved.
+    // Startup may have released reserved space.
     while until(&mut client, "kept", acknowledged, &[0, 7, 56])
         .await
         .0
@@ -365,14 +366,14 @@ async fn a_broker_that_has_filled_its_disk_by_itself_starts_on_it() {
     assert_eq!(again, (0, i64::from(acknowledged)));
 }
 
-/// Sends what closes the connection, and has a line in the log.
+/// Sends a frame that makes the broker close the connection and log one line.
 async fn refused(gateway: &Gateway) {
     let mut refused = RawClient::connect(gateway.address()).await.unwrap();
     refused.send_frame(&[0x7f; 40]).await.unwrap();
     assert_eq!(refused.receive_frame().await.unwrap(), None);
 }
 
-/// Names in a directory that begin and end so.
+/// Counts the files in `dir` whose name has this prefix and suffix.
 fn names(dir: &Path, begin: &str, end: &str) -> usize {
     let names = fs::read_dir(dir).unwrap();
     let names = names.map(|entry| entry.unwrap().file_name().into_string().unwrap());
@@ -440,7 +441,7 @@ async fn a_log_that_cannot_be_written_costs_lines_only() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
-    // Only the log of the process lies on the disk.
+    // Only the broker's own log is on the small disk.
     let disk = SmallDisk::mount(&dir.path().join("disk"), 8);
     let real = dir.path().join("real");
     fs::create_dir(&real).unwrap();
@@ -462,7 +463,7 @@ async fn a_log_that_cannot_be_written_costs_lines_only() {
         .await
         .unwrap();
     for sequence in 0..100 {
-        // Each has a line in the log: in all more than what a page has room for.
+        // Each logs one line. Together they overflow the log file's last page.
         refused(&gateway).await;
         let sent = ops::produce(&mut client, "kept", 0, batch(sequence)).await;
         assert_eq!(sent.unwrap().error_code, 0);
@@ -485,7 +486,7 @@ async fn sigterm_on_a_full_disk_is_an_orderly_stop() {
     let disk = SmallDisk::mount(&dir.path().join("data"), 48);
     let (mut gateway, acknowledged) = filled(&disk).await;
     assert_eq!(gateway.stop().unwrap().code(), Some(0));
-    // One that waits for space stops like one that runs.
+    // A broker that is waiting for space also shuts down cleanly.
     gateway.begin_restart().unwrap();
     waits_for_space(&mut gateway, 1).await;
     assert_eq!(gateway.stop().unwrap().code(), Some(0));
@@ -518,7 +519,7 @@ async fn a_transaction_that_a_full_disk_keeps_open_ends_once_with_the_space() {
         return;
     }
     let dir = tempfile::tempdir().unwrap();
-    // The log of the process lies beside the disk, not on it.
+    // The broker's own log is outside the small disk.
     let disk = SmallDisk::mount(&dir.path().join("data"), 48);
     let mut gateway = start(&disk.0);
     let mut client = RawClient::connect(gateway.address()).await.unwrap();
@@ -535,7 +536,7 @@ async fn a_transaction_that_a_full_disk_keeps_open_ends_once_with_the_space() {
             assert!([14, 15].contains(&code), "{code}");
             break session;
         }
-        // A file that was not needed any more has gone in between.
+        // The broker deleted an obsolete file meanwhile, which freed enough space.
         ended += 1;
         assert!(ended < 100, "the disk never gets full");
         disk.free();
@@ -545,7 +546,7 @@ async fn a_transaction_that_a_full_disk_keeps_open_ends_once_with_the_space() {
     let told = txn_apis::end(&mut client, "tx", session, true, 3).await;
     assert_eq!(told.0, 0);
     await_state(&mut client, "tx", "CompleteCommit").await;
-    // A record and a marker of each.
+    // One record and one marker per transaction.
     let end = 2 * (ended + 1);
     let lso = format!("\"lastStableOffset\":{end},");
     for restart in [false, true] {
@@ -576,7 +577,7 @@ async fn deleting_or_compacting_one_of_two_topics_that_share_all_files_makes_roo
     if skipped_on_kafka() {
         return;
     }
-    // Of each five batches so many stay.
+    // `stay` of every five batches go to the topic that is kept.
     let (journal, kv) = (("sled:", 100), ("sled:?layout=kv", 300));
     for ((store, mib), stay, compact) in [
         (journal, 1, false),

@@ -1,4 +1,4 @@
-//! Groups: membership by the classic protocol.
+//! Group membership with the classic protocol.
 
 use std::time::Duration;
 
@@ -21,8 +21,7 @@ pub(crate) fn group_id(group: &str) -> GroupId {
     GroupId(text(group))
 }
 
-/// A connection, once the group has a coordinator: Kafka makes the topic behind it when it is
-/// first asked.
+/// Connects once the group has a coordinator. Kafka creates `__consumer_offsets` on first use.
 pub(crate) async fn connect(target: &Target, group: &str) -> RawClient {
     let mut client = target.connect().await;
     let mut pace = tokio::time::interval(Duration::from_millis(100));
@@ -41,7 +40,7 @@ pub(crate) async fn connect(target: &Target, group: &str) -> RawClient {
 /// Metadata of a consumer of topic `t`.
 const SUBSCRIPTION: &[u8] = b"\0\0\0\0\0\x01\0\x01t\xff\xff\xff\xff";
 
-/// A JoinGroup; the fields that its version lacks are left out.
+/// Parameters of a JoinGroup. Fields that the request version lacks are omitted.
 #[derive(Debug, Clone)]
 pub(crate) struct Joining {
     group: &'static str,
@@ -52,8 +51,7 @@ pub(crate) struct Joining {
     rebalance_ms: i32,
 }
 
-/// Nobody here sends heartbeats in time on a machine that stands still for a while, hence the long
-/// timeouts.
+/// The timeouts are long, so that members do not expire on a stalled test machine.
 pub(crate) fn joining(group: &'static str, member: &str) -> Joining {
     Joining {
         group,
@@ -99,7 +97,7 @@ pub(crate) struct Member {
     pub(crate) generation: i32,
 }
 
-/// Joins alone, by way of v5: an id first, then the generation.
+/// Joins an empty group with JoinGroup v5. A dynamic member first obtains its member ID.
 pub(crate) async fn member(target: &Target, shape: &Joining) -> Member {
     let mut client = connect(target, shape.group).await;
     let mut shape = shape.clone();
@@ -149,7 +147,7 @@ impl Member {
         beat(&mut self.client, group, &self.id, self.generation, None).await
     }
 
-    /// Heartbeats until the answer is `code`.
+    /// Sends heartbeats until the response has `code`.
     async fn beats_until(&mut self, group: &str, code: i16) {
         let mut pace = tokio::time::interval(Duration::from_millis(50));
         let mut last = 0;
@@ -202,7 +200,7 @@ async fn leave_v3(
     client.call(&request, 3).await.unwrap()
 }
 
-/// Code, state and number of members.
+/// Returns the group's error code, state and member count.
 async fn describe(client: &mut RawClient, group: &str, version: i16) -> (i16, String, usize) {
     let request = DescribeGroupsRequest::default().with_groups(vec![group_id(group)]);
     let response = client.call(&request, version).await.unwrap();
@@ -394,7 +392,7 @@ async fn requests_are_checked_in_kafkas_order() {
     assert_eq!(stranger, 25);
 }
 
-/// Two members of one generation, the first leads; nobody has synced.
+/// Joins two members in one generation, with the first as leader. Neither has synced yet.
 async fn two(target: &Target, group: &'static str) -> (Member, Member) {
     let mut first = member(target, &joining(group, "")).await;
     first.sync(group, &[]).await;
@@ -447,13 +445,13 @@ async fn a_follower_waits_for_the_leaders_assignment() {
         (follows.error_code, &follows.assignment[..]),
         (0, &b"b"[..])
     );
-    // Again, and the same: the group is stable.
+    // The group is stable, so a second SyncGroup returns the same assignment.
     let again = second.sync("waits", &[]).await;
     assert_eq!((again.error_code, &again.assignment[..]), (0, &b"b"[..]));
     let state = describe(&mut first.client, "waits", 0).await;
     assert_eq!(state, (0, "Stable".to_owned(), 2));
 
-    // An unchanged follower gets its generation back; the leader makes a new one.
+    // A follower that rejoins unchanged keeps the generation. Leaving starts a rebalance.
     let same = joining("waits", &second.id)
         .call(&mut second.client, 5)
         .await;
@@ -534,7 +532,7 @@ async fn members_leave_together_each_with_its_outcome() {
         (String::new(), 25),
     ];
     assert_eq!(codes, expected);
-    // Its coordinator may be another than that of the group before.
+    // This group may have a different coordinator than the previous one.
     drop(connect(&target, "not-there").await);
     let gone = leave_v3(&mut first.client, "not-there", &[("x", None)]).await;
     assert_eq!((gone.error_code, gone.members[0].error_code), (0, 25));
@@ -556,7 +554,7 @@ async fn g11_a_group_with_members_is_not_deleted() {
 async fn g13_a_member_that_never_syncs_is_removed() {
     let target = Target::shared();
     let shape = |id: &str| Joining {
-        // Each step below must come within it.
+        // Each step below must finish within this timeout.
         rebalance_ms: 10_000,
         ..joining("g13", id)
     };
@@ -645,7 +643,7 @@ async fn groups_are_described() {
     }
 }
 
-/// A ListGroups, once every coordinator has loaded what it has.
+/// Sends ListGroups, retrying while a coordinator is loading or unavailable.
 async fn list(
     client: &mut RawClient,
     request: &ListGroupsRequest,
@@ -715,7 +713,7 @@ async fn a_full_group_refuses_more() {
     }
 }
 
-/// Ours alone: how Kafka ends is not in question.
+/// Fencepost only: Kafka's shutdown is not under test.
 #[tokio::test]
 async fn a_broker_that_stops_sends_waiting_members_away() {
     if skipped_on_kafka() {
@@ -751,7 +749,8 @@ async fn without_consumer_protocol(client: &mut RawClient) {
         .with_feature_updates(vec![update]);
     let answer = client.call(&request, 1).await.unwrap();
     assert_eq!(answer.error_code, 0, "{answer:?}");
-    // It is on its way through the metadata log; a heartbeat that came before would make a group.
+    // Wait until the change has passed through Kafka's metadata log. An earlier heartbeat would
+    // create a group.
     let request = ApiVersionsRequest::default()
         .with_client_software_name(text("wire"))
         .with_client_software_version(text("1"));
@@ -815,6 +814,6 @@ async fn the_consumer_protocol_is_refused_without_its_feature() {
             assert_eq!((group.group_state.as_str(), group.members.len()), ("", 0));
         }
     }
-    // It left no group.
+    // The rejected heartbeats did not create the group.
     assert_eq!(delete(&mut client, "newer").await, 69);
 }

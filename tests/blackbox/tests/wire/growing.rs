@@ -1,4 +1,4 @@
-//! CreatePartitions: topics grow.
+//! CreatePartitions.
 
 use blackbox::raw::{RawClient, ops};
 use kafka_protocol::messages::create_partitions_request::{

@@ -1,5 +1,5 @@
-//! Clients that are slow, many, large or in a hurry: what they cost is bounded, and the others do
-//! not notice. The bounds are those of `docs/limits.md`.
+//! Slow, numerous, large or heavily pipelining clients use bounded resources and do not affect
+//! other clients. `docs/limits.md` lists the bounds.
 
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
@@ -20,12 +20,12 @@ const MIB: u64 = 1 << 20;
 /// `socket.request.max.bytes`.
 const FRAME_MAX: i32 = 104_857_600;
 
-/// The largest memory so far.
+/// Peak resident memory, in bytes.
 fn peak(target: &Target) -> u64 {
     target.process(|process| process.rss_peak_bytes().unwrap())
 }
 
-/// The length and the header of the largest Produce that may be, and nothing of its body.
+/// Size prefix and header of the largest allowed Produce, without its body.
 fn claim() -> Vec<u8> {
     let mut bytes = FRAME_MAX.to_be_bytes().to_vec();
     bytes.put_slice(&header(0, 9, 1, true));
@@ -41,7 +41,7 @@ async fn ten_thousand_idle_connections_cost_16_kib_each() {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
     setrlimit(Resource::Nofile, limit).unwrap();
-    // Started with the limit of a shell, which the gateway raises by itself.
+    // Start with a shell's default open file limit, which the gateway must raise itself.
     let dir = tempfile::tempdir().unwrap();
     let script = dir.path().join("limited");
     let serve = format!("exec {} \"$@\"\n", binary().unwrap().display());
@@ -61,7 +61,7 @@ async fn ten_thousand_idle_connections_cost_16_kib_each() {
     let mut idle = Vec::new();
     for number in 0..CONNECTIONS {
         let mut client = RawClient::connect(&address).await.unwrap();
-        // Some have asked something before, some are in the middle of a request.
+        // Some connections have completed a request, and some are in the middle of one.
         match number % 10 {
             0 => drop(ops::api_versions(&mut client).await.unwrap()),
             1 => client.send_bytes(&claim()).await.unwrap(),
@@ -76,7 +76,7 @@ async fn ten_thousand_idle_connections_cost_16_kib_each() {
     let after = gateway.process().rss_peak_bytes().unwrap();
     let each = (after - before) / CONNECTIONS;
     assert!(each <= 16 << 10, "{each} bytes for each connection");
-    // They are connections that are served.
+    // The idle connections are still usable.
     for client in idle.iter_mut().step_by(10).take(50) {
         ops::api_versions(client).await.unwrap();
     }
@@ -102,7 +102,7 @@ async fn a_thousand_pipelined_requests_are_answered_in_order() {
         }
         writer
     });
-    // All of them are sent, as far as the connection takes them, before any is read.
+    // Let the writer send as much as the connection accepts before any response is read.
     let mut other = target.connect().await;
     for _ in 0..10 {
         ops::api_versions(&mut other).await.unwrap();
@@ -119,7 +119,7 @@ async fn a_thousand_pipelined_requests_are_answered_in_order() {
     assert_eq!(end_of(&mut other, "thousand").await, 500);
 }
 
-/// A Produce of exactly the largest size, with one batch that is larger than any topic takes.
+/// A Produce of exactly the maximum size, whose single batch exceeds `max.message.bytes`.
 fn largest(topic: &str) -> Bytes {
     let frame = |len: usize| {
         let mut spec = P(-1, -1, -1, 0).spec();
@@ -136,7 +136,7 @@ fn largest(topic: &str) -> Bytes {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_of_100_mib_is_answered_and_the_others_are_served_beside_it() {
-    // Kafka makes room for all of them at once, and its heap is small here.
+    // Kafka allocates all three requests at once, which its small test heap cannot hold.
     if skipped_on_kafka() {
         return;
     }
@@ -169,7 +169,7 @@ async fn a_request_of_100_mib_is_answered_and_the_others_are_served_beside_it() 
         assert_eq!(client.await.unwrap(), 10);
     }
     assert!(offset > 0, "nobody was served beside it");
-    // The budget of 48 MiB, and what one such request has beyond half of it.
+    // The 48 MiB budget, plus the amount by which one request exceeds half of that budget.
     let grown = (peak(&target) - before) / MIB;
     assert!(grown < 48 + 76 + 36, "{grown} MiB more");
     target.log_is_clean(&[]);
@@ -177,7 +177,7 @@ async fn a_request_of_100_mib_is_answered_and_the_others_are_served_beside_it() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_byte_by_byte_cost_what_has_come_and_delay_nobody() {
-    // Kafka makes room for what is claimed.
+    // Kafka allocates the declared size up front.
     if skipped_on_kafka() {
         return;
     }
@@ -190,10 +190,10 @@ async fn requests_byte_by_byte_cost_what_has_come_and_delay_nobody() {
         client.send_bytes(&claim()).await.unwrap();
         slow.push(client);
     }
-    // Each has got what it claims, or waits for it, and sends a byte now and then.
+    // Each slow client has declared the largest size, and sends one byte at a time.
     for offset in 0..40 {
         for client in &mut slow {
-            // The broker may give it up.
+            // The broker may close the connection.
             client.send_bytes(&[0]).await.ok();
         }
         let sent = produce(&mut bystander, "trickle", large()).await;
@@ -213,7 +213,7 @@ fn large() -> Bytes {
     spec.build()
 }
 
-/// Half of a Produce of a MiB.
+/// The first half of a 1 MiB Produce.
 fn half() -> Bytes {
     let mut bytes = BytesMut::new();
     bytes.put_i32(1 << 20);
@@ -222,8 +222,8 @@ fn half() -> Bytes {
     bytes.freeze()
 }
 
-/// More halves of requests than there is room for: who stays away for long is given up, once others
-/// wait, and those are served.
+/// Partial requests exceed the memory budget. Once other clients wait for memory, the broker closes
+/// the stalled connections and serves those clients.
 #[tokio::test(flavor = "multi_thread")]
 async fn halves_of_requests_are_given_up_for_those_who_send_whole_ones() {
     if skipped_on_kafka() {
@@ -235,7 +235,7 @@ async fn halves_of_requests_are_given_up_for_those_who_send_whole_ones() {
     let mut slow = Vec::new();
     for _ in 0..20 {
         let mut client = target.connect().await;
-        // Not taken while there is no room.
+        // The broker does not read this while the budget is exhausted.
         let mut sent = half();
         slow.push(tokio::spawn(async move {
             client.send_bytes(&sent.split_to(1 << 18)).await.ok();
@@ -248,7 +248,7 @@ async fn halves_of_requests_are_given_up_for_those_who_send_whole_ones() {
         let log = target.gateway(|gateway, _| gateway.log().unwrap());
         log.contains("request is arriving too slowly and others need the memory")
     };
-    // The first may be through before anybody is in their way.
+    // The first requests may complete before the budget is exhausted.
     for offset in 0..2400 {
         pace.tick().await;
         let sent = produce(&mut bystander, "halves", large()).await;

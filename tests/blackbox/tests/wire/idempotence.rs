@@ -1,4 +1,4 @@
-//! Idempotent produce: the vectors of the window, of record validation, and of timestamps.
+//! Idempotent produce: the deduplication window, record validation and timestamps.
 
 use blackbox::raw::RawClient;
 use blackbox::raw::batch::{Record, put_varint, seal};
@@ -11,7 +11,8 @@ use uuid::Uuid;
 use crate::kit::{P, Target, answers, codes, end_of, now_ms, plain, produce, produce_request};
 use crate::reading::fetch_batch;
 
-/// Batches for one empty partition, with the code and base offset of each, and the end after them.
+/// Batches for an empty partition, each with its expected error code and base offset, and the final
+/// end offset.
 struct Vector {
     id: &'static str,
     steps: &'static [(P, i16, i64)],
@@ -47,7 +48,8 @@ const WINDOW: &[Vector] = &[
             (P(7, 0, 0, 1), 0, 0),
             (P(7, 0, 3, 1), 0, 3),
             (P(7, 0, 5, 1), 0, 5),
-            // Six ago: no longer known, and never 46.
+            // Outside the five-batch window: OUT_OF_ORDER_SEQUENCE_NUMBER (45), never
+            // DUPLICATE_SEQUENCE_NUMBER (46).
             (P(7, 0, 0, 1), 45, NONE),
             (P(7, 0, 1, 1), 0, 1),
         ],
@@ -83,7 +85,7 @@ const WINDOW: &[Vector] = &[
             (P(7, 0, 0, 3), 0, 0),
             (P(7, 1, 0, 1), 0, 3),
             (P(7, 0, 3, 1), 47, NONE),
-            // A duplicate of the old epoch is not looked for.
+            // A batch with the old epoch is fenced even if it is a duplicate.
             (P(7, 0, 0, 3), 47, NONE),
         ],
         end: 4,
@@ -226,14 +228,14 @@ async fn a_new_topic_of_an_old_name_inherits_no_window() {
         .await
         .unwrap();
     assert_eq!(end_of(&mut client, "reborn").await, 0);
-    // A lower epoch and the middle of a sequence: nobody knows this producer here.
+    // The producer is unknown here, so a lower epoch and a nonzero sequence are accepted.
     assert_eq!(
         produce(&mut client, "reborn", P(7, 0, 40, 1).batch()).await,
         (0, 0)
     );
 }
 
-/// Replaces bytes and makes length and CRC true again.
+/// Overwrites bytes of a batch, then recomputes its length and CRC.
 pub(crate) fn patched(batch: &Bytes, at: usize, with: &[u8]) -> Bytes {
     let mut bytes = BytesMut::from(&batch[..]);
     bytes[at..at + with.len()].copy_from_slice(with);
@@ -312,7 +314,7 @@ async fn i25_one_timestamp_in_the_future_refuses_the_batch() {
     assert_eq!(named, [1]);
     assert!(answer.error_message.is_some());
     assert_eq!(end_of(&mut client, "future").await, 0);
-    // Old ones and ones within the hour are welcome.
+    // Old timestamps, and those less than an hour ahead, are accepted.
     let batch = with_timestamps(now_ms(), &[-9_000_000_000, 1_800_000, 0]);
     assert_eq!(produce(&mut client, "future", batch).await, (0, 0));
 }
@@ -338,7 +340,7 @@ async fn i26_the_log_stamps_where_the_topic_says_so() {
     let crc = crc32c::crc32c(&stored[21..]);
     assert_eq!(stored[17..21], crc.to_be_bytes());
 
-    // A producer that claims it: only the log may.
+    // Only the broker may set the LogAppendTime attribute.
     let claimed = patched(&P(7, 0, 1, 1).batch(), 21, &[0, 8]);
     assert_eq!(
         produce(&mut client, "append-time", claimed.clone()).await.0,
@@ -427,7 +429,7 @@ async fn i41_partitions_fail_one_by_one() {
     ];
     let request = produce_request("partial", &data);
     let response = client.call(&request, 9).await.unwrap();
-    // Kafka's order is that of a hash map.
+    // Kafka returns partitions in hash map order.
     let mut got: Vec<(i32, i16)> = answers(&response)
         .iter()
         .map(|answer| (answer.index, answer.error_code))
@@ -456,6 +458,6 @@ async fn a_batch_is_as_large_as_the_topic_allows() {
         batch
     };
     assert_eq!(produce(&mut client, "small", sized(1001)).await.0, 10);
-    // What was refused did not touch the window.
+    // The rejected batch did not consume its sequence number.
     assert_eq!(produce(&mut client, "small", sized(1000)).await, (0, 0));
 }

@@ -1,4 +1,5 @@
-//! kill -9: what was acknowledged is there, what was not can be sent again, and who starts twice.
+//! Recovery after `kill -9`: acknowledged batches survive and unacknowledged ones can be retried.
+//! Also covers clean shutdown and a second process on the same data directory.
 
 use std::collections::BTreeSet;
 use std::io::Write;
@@ -28,7 +29,7 @@ async fn i34_batches_whose_answers_were_lost_are_stored_once() {
             let request = produce_request("lost-answers", &[(0, Some(producer.batch()))]);
             client.send(&request, 9).await.unwrap();
         }
-        // As many answers as the round says, then the end.
+        // Read one to five responses, depending on the round, then kill the broker.
         for _ in 0..=round % 5 {
             let (_, response) = client.receive::<ProduceRequest>(9).await.unwrap();
             assert_eq!(answers(&response)[0].error_code, 0);
@@ -38,7 +39,7 @@ async fn i34_batches_whose_answers_were_lost_are_stored_once() {
         ops::await_topic(&mut client, "lost-answers", 1)
             .await
             .unwrap();
-        // What is still missing is sent in order, as a producer does; then all five again.
+        // Resend the missing batches in order, as a producer would, then retry the earlier ones.
         let missing = usize::try_from(end_of(&mut client, "lost-answers").await).unwrap();
         let missing = missing - usize::try_from(first).unwrap();
         assert!(
@@ -83,7 +84,7 @@ async fn the_window_is_the_same_after_a_kill() {
         .unwrap();
     assert_eq!(fetch_batch(&mut client, "same-window", 0).await, stored);
     for (producer, code, base) in [
-        // Older than the five, a stale epoch, a gap, an epoch that begins in the middle.
+        // Outside the window, stale epoch, sequence gap, new epoch with a nonzero sequence.
         (P(7, 2, 1, 1), 45, -1),
         (P(7, 1, 7, 1), 47, -1),
         (P(7, 2, 8, 1), 45, -1),
@@ -99,7 +100,7 @@ async fn the_window_is_the_same_after_a_kill() {
     }
 }
 
-/// Batches of many partitions lie among one another: the start reads them in one pass.
+/// Batches of many partitions are interleaved in the journal. Recovery reads them in one pass.
 #[tokio::test]
 async fn the_windows_of_many_partitions_are_the_same_after_a_kill() {
     const PARTITIONS: i32 = 32;
@@ -125,7 +126,8 @@ async fn the_windows_of_many_partitions_are_the_same_after_a_kill() {
         .await
         .unwrap();
     if !on_kafka() {
-        // Those are reads for one log, of 2.7 MB. With layout=kv there is no journal.
+        // The metric counts per-partition reads, of 2.7 MB stored. With layout=kv there is no
+        // journal.
         let metrics = target.admin("/metrics").body;
         let mut lines = metrics.lines();
         let read = lines.find_map(|line| line.strip_prefix("fencepost_journal_read_bytes_total "));
@@ -182,7 +184,7 @@ async fn ids(client: &mut RawClient, count: usize) -> Vec<i64> {
 async fn producer_ids_are_never_used_again() {
     let target = Target::start(&[]);
     let mut seen = BTreeSet::new();
-    // Fewer, as many, and more than a block of them.
+    // Counts below, at and above the size of a producer ID block.
     for count in [3, 1, 1000, 1100, 5] {
         let mut client = target.connect().await;
         for id in ids(&mut client, count).await {
@@ -256,7 +258,7 @@ async fn a_stop_and_restart_does_not_wait_for_half_a_request_of_the_admin_port()
         };
         let asked = ["G", "GET /readyz HTTP/1.1\r\nHost: x\r\n", ""];
         let asked = asked.map(half);
-        // Behind one that is answered: the others were read.
+        // Once this later request has a response, the broker has read the partial ones.
         assert_eq!(target.admin("/readyz").status, 200);
         target.gateway(|gateway, _| {
             assert_eq!(gateway.stop().unwrap().code(), Some(0), "round {round}");
@@ -292,12 +294,12 @@ async fn a_second_start_is_refused_while_the_first_runs() {
         assert!(said.contains(&pid), "who runs is named: {said}");
         assert!(!said.contains("panicked"), "{said}");
     }
-    // The first did not notice.
+    // The first process is unaffected.
     assert_eq!(
         produce(&mut client, "one-of-two", P(7, 0, 0, 1).batch()).await,
         (0, 0)
     );
-    // After it was killed, nobody waits.
+    // After a kill, the next process starts without waiting for the lock.
     target.kill_and_restart();
     let mut client = target.connect().await;
     assert_eq!(

@@ -1,4 +1,4 @@
-//! The broker under test, whichever it is, and what every module asks of it.
+//! The broker under test, Fencepost or Kafka, and the helpers that all wire tests share.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
@@ -65,7 +65,7 @@ pub(crate) fn txn_version() -> u8 {
     }
 }
 
-/// Where our brokers keep records, if not where they do by themselves.
+/// The `--store` argument, if `FENCEPOST_WIRE_STORE` selects an embedded store.
 fn store_arguments() -> Vec<String> {
     let store = std::env::var("FENCEPOST_WIRE_STORE").ok();
     let store = store.filter(|store| store != "postgres:" && store != "s3:");
@@ -73,7 +73,7 @@ fn store_arguments() -> Vec<String> {
     store.into_iter().flatten().collect()
 }
 
-/// Kafka's behaviour, or ours where the list of differences has `id`.
+/// Picks the expected value for the broker under test. `id` must be in [`KNOWN_DIFFERENCES`].
 pub(crate) fn differs<T>(id: &str, kafka: T, ours: T) -> T {
     let known = KNOWN_DIFFERENCES.iter().any(|(name, _)| *name == id);
     assert!(known, "{id} is not in the list of differences");
@@ -93,7 +93,8 @@ impl Target {
         started
     }
 
-    /// A broker whose memory and log are one test's. Kafka, of which neither is asked, is shared.
+    /// A private broker for a test that checks memory or the log. Those checks skip Kafka, so it
+    /// stays shared.
     pub(crate) fn alone() -> Arc<Self> {
         if on_kafka() {
             return Self::shared();
@@ -101,7 +102,7 @@ impl Target {
         Arc::new(Self::start(&[]))
     }
 
-    /// A broker of its own with further settings.
+    /// Starts a private broker with additional settings.
     pub(crate) fn start(settings: &[(&str, &str)]) -> Self {
         let settings: Vec<(String, String)> = SETTINGS
             .iter()
@@ -118,7 +119,7 @@ impl Target {
             Broker::Kafka(Box::new(KafkaNode::start(&options).unwrap()))
         } else {
             let dir = tempfile::tempdir().unwrap();
-            // Before what the test sets itself.
+            // Comes first, so that the test's own settings override it.
             let version = format!("transaction.version={}", txn_version());
             let settings = settings.iter().map(|(key, value)| format!("{key}={value}"));
             let options = GatewayOptions {
@@ -140,22 +141,22 @@ impl Target {
         }
     }
 
-    /// Where clients connect.
+    /// The bootstrap address.
     pub(crate) fn address(&self) -> &str {
         &self.address
     }
 
-    /// A connection.
+    /// Opens a connection.
     pub(crate) async fn connect(&self) -> RawClient {
         RawClient::connect(&self.address).await.unwrap()
     }
 
-    /// A connection, and a new topic that it created.
+    /// Opens a connection and creates a topic.
     pub(crate) async fn with_topic(&self, topic: &str, partitions: i32) -> RawClient {
         self.with_configs(topic, partitions, &[]).await
     }
 
-    /// A connection, and a new topic with configs.
+    /// Opens a connection and creates a topic with configs.
     pub(crate) async fn with_configs(
         &self,
         topic: &str,
@@ -169,7 +170,7 @@ impl Target {
         client
     }
 
-    /// Kills it with -9 and starts it again on the same data and port.
+    /// Kills the broker with SIGKILL and restarts it on the same data and port.
     pub(crate) fn kill_and_restart(&self) {
         let mut broker = self.broker.lock();
         match &mut *broker {
@@ -184,7 +185,7 @@ impl Target {
         }
     }
 
-    /// Runs `look` on its process.
+    /// Runs the closure on the broker's process.
     pub(crate) fn process<T>(&self, look: impl FnOnce(&mut Process) -> T) -> T {
         match &mut *self.broker.lock() {
             Broker::Fencepost(gateway, _) => look(gateway.process()),
@@ -192,7 +193,7 @@ impl Target {
         }
     }
 
-    /// Our gateway and its data directory; panics on Kafka.
+    /// Runs the closure on the gateway and its data directory. Panics on Kafka.
     pub(crate) fn gateway<T>(&self, look: impl FnOnce(&mut Gateway, PathBuf) -> T) -> T {
         match &mut *self.broker.lock() {
             Broker::Fencepost(gateway, dir) => look(gateway, dir.path().join("data")),
@@ -212,7 +213,7 @@ impl Target {
         (response.status, response.body)
     }
 
-    /// Fails if our gateway logged a panic, or an error that none of `expected` is part of.
+    /// Fails if the gateway logged a panic, or an error that contains none of `expected`.
     pub(crate) fn log_is_clean(&self, expected: &[&str]) {
         if on_kafka() {
             return;
@@ -247,8 +248,8 @@ pub(crate) fn now_ms() -> i64 {
 pub(crate) struct P(pub i64, pub i16, pub i32, pub usize);
 
 impl P {
-    /// The batch's parts, stamped with the time of the first call in this process, so that equal
-    /// producers give equal bytes.
+    /// The batch specification. Its timestamp is fixed at the first call in this process, so that
+    /// equal values give equal bytes.
     pub(crate) fn spec(self) -> BatchSpec {
         static STAMP: std::sync::OnceLock<i64> = std::sync::OnceLock::new();
         let P(producer_id, producer_epoch, base_sequence, count) = self;
@@ -262,13 +263,13 @@ impl P {
         }
     }
 
-    /// The batch.
+    /// The encoded batch.
     pub(crate) fn batch(self) -> Bytes {
         self.spec().build()
     }
 }
 
-/// A batch without a producer.
+/// A non-idempotent batch of `count` records.
 pub(crate) fn plain(count: usize) -> Bytes {
     P(-1, -1, -1, count).batch()
 }
@@ -290,7 +291,7 @@ pub(crate) fn produce_request(topic: &str, data: &[(i32, Option<Bytes>)]) -> Pro
         .with_topic_data(vec![topic])
 }
 
-/// Every partition's answer, in order.
+/// Every partition's response, in order.
 pub(crate) fn answers(response: &ProduceResponse) -> Vec<PartitionProduceResponse> {
     let topics = response.responses.iter();
     topics
@@ -309,19 +310,19 @@ pub(crate) async fn produce(client: &mut RawClient, topic: &str, batch: Bytes) -
     (answer.error_code, answer.base_offset)
 }
 
-/// The end of partition 0.
+/// The latest offset of partition 0.
 pub(crate) async fn end_of(client: &mut RawClient, topic: &str) -> i64 {
     ops::list_offsets(client, topic, 1, ops::LATEST)
         .await
         .unwrap()[0]
 }
 
-/// A string of the protocol.
+/// Converts to the protocol's string type.
 pub(crate) fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-/// Whether a new connection is served.
+/// Whether the broker responds on a new connection.
 pub(crate) async fn serves(target: &Target) -> bool {
     let mut client = target.connect().await;
     ops::api_versions(&mut client).await.is_ok()

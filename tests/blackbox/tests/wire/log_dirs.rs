@@ -1,4 +1,4 @@
-//! DescribeLogDirs and ListConfigResources: where records are, and what has configs.
+//! DescribeLogDirs and ListConfigResources.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use kafka_protocol::messages::{DescribeLogDirsRequest, ListConfigResourcesReques
 use crate::kit::{Target, differs, on_kafka, plain, produce};
 use crate::tools::tool;
 
-/// The one directory, asked about some partitions or everything.
+/// Describes the only log directory, for the given partitions or for all.
 async fn directory(
     client: &mut RawClient,
     version: i16,
@@ -36,13 +36,13 @@ async fn directory(
     directory
 }
 
-/// Bytes that a batch takes: ours has a header of the journal.
+/// Stored size of a batch. Fencepost adds a journal frame header.
 fn stored(batch: &Bytes) -> i64 {
     let header = differs("log-dir-sizes", 0, 64);
     i64::try_from(batch.len()).unwrap() + header
 }
 
-/// Bytes of every partition, by number.
+/// Size in bytes of every partition, by index.
 fn sizes(topic: &DescribeLogDirsTopic) -> BTreeMap<i32, i64> {
     let partitions = topic.partitions.iter();
     let sizes = partitions.map(|partition| {
@@ -82,7 +82,7 @@ async fn partitions_have_the_bytes_of_their_batches() {
             assert!(all.usable_bytes > 0 && all.total_bytes >= all.usable_bytes);
         }
     }
-    // Some, more than once, and what is not there.
+    // A subset, with duplicates and unknown partitions.
     let asked: [(&str, &[i32]); 4] = [
         ("dirs", &[2, 0, 2]),
         ("no-such-topic", &[0]),
@@ -96,7 +96,7 @@ async fn partitions_have_the_bytes_of_their_batches() {
     assert!(none.topics.is_empty());
 }
 
-/// Space follows: what is deleted goes as a whole, a segment there, a stretch of the journal here.
+/// The size drops in steps: Kafka frees whole segments, and Fencepost whole ranges of the journal.
 #[tokio::test]
 async fn what_was_deleted_is_not_counted_for_ever() {
     let target = Target::shared();
@@ -140,7 +140,7 @@ async fn log_dirs_by_the_tool() {
     assert_eq!(serde_json::Value::Array(partitions), expected);
 }
 
-/// Type and name of what has configs, and the code.
+/// Sends ListConfigResources. Returns the error code and each resource's type and name.
 async fn listed(client: &mut RawClient, version: i16, types: &[i8]) -> (i16, Vec<(i8, String)>) {
     let request = ListConfigResourcesRequest::default().with_resource_types(types.to_vec());
     let response = client.call(&request, version).await.unwrap();
@@ -172,7 +172,7 @@ async fn topics_and_brokers_have_configs() {
     for types in [&[16][..], &[32], &[16, 32]] {
         assert_eq!(listed(&mut client, 1, types).await, (0, vec![]));
     }
-    // Client metrics are all that version 0 knows.
+    // Version 0 lists only client metrics resources.
     assert_eq!(listed(&mut client, 0, &[]).await, (0, vec![]));
     for types in [&[0][..], &[1], &[3], &[64], &[-1], &[2, 77]] {
         assert_eq!(

@@ -1,11 +1,11 @@
-//! The wire contract, black box: every test enters through a real TCP port with a client that
-//! hides nothing, and expects Kafka's codes as literals.
+//! Black-box tests of the wire protocol. Every test uses a raw client over TCP and expects Kafka's
+//! error codes as literals.
 //!
-//! By default it starts Fencepost. `FENCEPOST_WIRE_TARGET=kafka` starts Apache Kafka instead, which
-//! proves the expectations; what Fencepost does differently on purpose is listed, with the reason,
-//! in `differences.rs`, and nowhere else. Tests of our own durability run on Fencepost only.
-//! `FENCEPOST_WIRE_STORE` is the `--store` of its brokers: what depends on the store runs over
-//! `sled:?layout=kv` too (scripts/test.sh).
+//! The suite starts Fencepost by default. `FENCEPOST_WIRE_TARGET=kafka` starts Apache Kafka
+//! instead, which validates the expectations. `differences.rs` lists every deliberate difference
+//! with its reason. Tests of Fencepost's own durability are skipped on Kafka.
+//! `FENCEPOST_WIRE_STORE` sets the brokers' `--store`; `scripts/test.sh` uses it to repeat
+//! store-dependent tests on other stores.
 
 mod admin_tools;
 mod apis;

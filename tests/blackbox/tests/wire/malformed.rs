@@ -1,7 +1,7 @@
-//! What the tables of malformed input share: bytes by hand, and what becomes of them.
+//! Helpers for the tables of malformed input: raw frames and their expected outcomes.
 //!
-//! Every table runs on a broker of its own. After each row another connection must be served, and
-//! in the end memory must not have grown with what was claimed, nor the log have a panic.
+//! Every table runs on its own broker. After each row, another connection must still work. At the
+//! end, memory must not have grown with the declared sizes, and the log must have no panic.
 
 use std::io;
 use std::time::Duration;
@@ -14,35 +14,35 @@ use crate::kit::{Target, on_kafka};
 
 /// How long a broker must stay silent to count as waiting.
 const QUIET: Duration = Duration::from_millis(300);
-/// How much a table may add to the highest resident memory, in bytes.
+/// How much a table may add to peak resident memory, in bytes.
 const GROWTH_MAX: u64 = 48 << 20;
 
-/// What becomes of bytes on a connection.
+/// How the broker reacts to the bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Seen {
-    /// The connection is closed without an answer.
+    /// The connection is closed without a response.
     Closed,
-    /// Answers with these correlation ids; the connection is served on.
+    /// Responses with these correlation IDs. The connection stays usable.
     Answered(Vec<i32>),
-    /// One answer with this correlation id, then the end.
+    /// One response with this correlation ID, then the connection is closed.
     AnsweredThenClosed(i32),
-    /// One answer of exactly these bytes; the connection is served on.
+    /// One response with exactly these bytes. The connection stays usable.
     Bytes(Vec<u8>),
-    /// No answer, and the connection stays open.
+    /// No response, and the connection stays open.
     Waits,
 }
 
 /// One row of a table.
 pub(crate) struct Row {
     pub(crate) name: &'static str,
-    /// Sent as they are, lengths included.
+    /// Sent verbatim, including size prefixes.
     pub(crate) bytes: Vec<u8>,
-    /// Whether the client ends its direction behind them.
+    /// Whether the client shuts down its sending side afterwards.
     pub(crate) fin: bool,
-    /// Written one by one.
+    /// Whether to write one byte at a time.
     pub(crate) bytewise: bool,
     pub(crate) kafka: Seen,
-    /// Name of the difference, and what we do.
+    /// Name of the known difference, and Fencepost's outcome.
     pub(crate) ours: Option<(&'static str, Seen)>,
 }
 
@@ -113,7 +113,7 @@ fn is_reset(error: &anyhow::Error) -> bool {
     })
 }
 
-/// The next frame; `None` when the connection is closed, by its end or by a reset.
+/// The next frame, or `None` if the connection was closed or reset.
 async fn next(client: &mut RawClient) -> Option<Bytes> {
     match client.receive_frame().await {
         Ok(frame) => frame,
@@ -126,7 +126,7 @@ fn correlation_id(frame: &Bytes) -> i32 {
     i32::from_be_bytes(frame[..4].try_into().unwrap())
 }
 
-/// Sends a row's bytes on a connection of its own and checks what becomes of them.
+/// Sends a row's bytes on a new connection and checks the outcome.
 pub(crate) async fn check(target: &Target, row: &Row) {
     let mut client = target.connect().await;
     let sent = if row.bytewise {
@@ -138,7 +138,7 @@ pub(crate) async fn check(target: &Target, row: &Row) {
     } else {
         client.send_bytes(&row.bytes).await
     };
-    // A broker may close before it has everything.
+    // The broker may close the connection before it has read everything.
     if let Err(error) = sent {
         assert!(is_reset(&error), "{}: {error:#}", row.name);
     }
@@ -198,7 +198,7 @@ pub(crate) async fn run(target: &Target, rows: &[Row]) {
     assert!(crate::kit::serves(target).await);
 }
 
-/// Highest resident memory against what it was, and the log.
+/// Asserts that peak resident memory grew little since `before`, and that the log is clean.
 pub(crate) fn bounded(target: &Target, before: u64) {
     let after = target.process(|process| process.rss_peak_bytes().unwrap());
     if !on_kafka() {

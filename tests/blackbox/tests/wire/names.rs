@@ -1,4 +1,4 @@
-//! Names of topics and groups that the volume could confuse.
+//! Topic and group names that could collide as paths on the volume.
 
 use std::collections::BTreeSet;
 use std::path::Path;

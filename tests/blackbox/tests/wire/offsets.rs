@@ -1,5 +1,4 @@
-//! Offsets of groups: Kafka's codes in Kafka's order, what outlives what, and how writes are
-//! shared.
+//! Committed offsets: error codes and their precedence, durability, deletion and shared writes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,7 +21,7 @@ use crate::fsyncs::counter;
 use crate::groups::{connect, delete, group_id, joining, member};
 use crate::kit::{Target, differs, on_kafka, skipped_on_kafka, text};
 
-/// Who commits: member id and generation.
+/// Member ID and generation of a commit from outside the group.
 const NOBODY: (&str, i32) = ("", -1);
 
 /// An OffsetCommit of (topic, partition, offset), metadata `m`, leader epoch 0.
@@ -82,7 +81,7 @@ async fn fetch(client: &mut RawClient, group: &str, topic: &str, of: &[i32]) -> 
         .with_group_id(group_id(group))
         .with_topics(Some(vec![topic]));
     let mut response = client.call(&request, 5).await.unwrap();
-    // The file of a group may still be being read after a start.
+    // After a restart, retry COORDINATOR_LOAD_IN_PROGRESS (14) while the group's file loads.
     let mut pace = tokio::time::interval(Duration::from_millis(100));
     for _ in 0..600 {
         if response.error_code != 14 {
@@ -174,7 +173,7 @@ async fn every_version_commits_and_fetches() {
             assert_eq!(all.topics[0].partitions.len(), 2, "v{v}");
         }
     }
-    // Its coordinator may be another.
+    // This group may have a different coordinator.
     drop(connect(&target, "ov-nothing").await);
     for v in 8..=9 {
         let topic = OffsetFetchRequestTopics::default()
@@ -219,7 +218,7 @@ async fn partitions_fail_alone_and_before_their_group() {
         let request = committing("oa", who, 8, &of);
         let response = client.call(&request, 8).await.unwrap();
         let topics = response.topics.iter();
-        // Kafka answers what is not there first.
+        // Kafka lists unknown partitions first.
         let codes: BTreeMap<(&str, i32), i16> = topics
             .flat_map(|topic| topic.partitions.iter().map(|p| (topic.name.as_str(), p)))
             .map(|(topic, p)| ((topic, p.partition_index), p.error_code))
@@ -256,7 +255,7 @@ async fn metadata_is_as_long_as_it_is_in_utf_16() {
         request.topics[0].partitions[0].committed_metadata = Some(text(&metadata));
         request
     };
-    // Three bytes and one unit; four bytes and two units.
+    // Three UTF-8 bytes in one UTF-16 unit, and four bytes in two units.
     for (letter, most) in [("\u{20ac}", 4_096), ("\u{1f6eb}", 2_048)] {
         let fits = with(letter.repeat(most));
         assert_eq!(send(&mut client, &fits, 8).await, [0], "{letter}");
@@ -318,7 +317,7 @@ async fn a_member_continues_after_kill_9_also_before_its_first_commit() {
     let who = (id.as_str(), member.generation);
     for v in [8, 9] {
         let of = [("offsets-first", 0, 5)];
-        // Until the file of the group is read.
+        // Retry while the group's file loads.
         let mut codes = vec![14];
         let mut pace = tokio::time::interval(Duration::from_millis(100));
         for _ in 0..600 {
@@ -341,7 +340,7 @@ async fn g07_members_commit_in_their_generation() {
     let (id, generation) = (member.id.clone(), member.generation);
     let who = (id.as_str(), generation);
     let client = &mut member.client;
-    // Before the leader has assigned.
+    // Before the leader's SyncGroup: REBALANCE_IN_PROGRESS (27).
     assert_eq!(commit(client, "o07", who, 8, &of).await, [27]);
     assert_eq!(
         commit(client, "o07", (&id, generation + 1), 8, &of).await,
@@ -419,7 +418,7 @@ async fn a_recreated_topic_inherits_nothing() {
     let response = client.call(&request, 5).await.unwrap();
     assert_eq!(response.responses[0].error_code, 0);
     let mut pace = tokio::time::interval(Duration::from_millis(100));
-    // Kafka drops them behind its answer.
+    // Kafka deletes the offsets after it responds.
     for _ in 0..600 {
         pace.tick().await;
         if fetch(&mut client, "oi", "offsets-again", &[0]).await == [(-1, 0)] {
@@ -498,6 +497,7 @@ async fn commits_of_one_group_are_written() {
     });
     futures_util::future::join_all(running).await;
     let shared = writes() - before;
-    // How many share one is a matter of the disk; tests/delays.rs has one that can be held.
+    // How many commits share a write depends on the disk. `tests/tests/whitebox/delays.rs` tests
+    // that with a disk it can pause.
     assert!(shared > 0, "acknowledged without a write");
 }

@@ -1,4 +1,4 @@
-//! What is sent at once is answered as if each request had waited for the answer before it.
+//! Pipelined requests get the same responses as if each had waited for the previous response.
 
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ use crate::reading::{fetch_request, partitions, records};
 
 const PATIENCE: Duration = Duration::from_mins(2);
 
-/// A request, and what is looked at of its answer.
+/// An encoded request, and a function that summarizes its response for comparison.
 struct Ask {
     frame: Bytes,
     said: Box<dyn Fn(Bytes) -> String + Send>,
@@ -63,7 +63,7 @@ async fn answer(client: &mut RawClient, ask: &Ask) -> String {
     (ask.said)(client.receive_frame().await.unwrap().unwrap())
 }
 
-/// Sends all in one write.
+/// Sends all requests in one write.
 async fn at_once(client: &mut RawClient, asked: &[Ask]) -> Vec<String> {
     let frames: Vec<&[u8]> = asked.iter().map(|ask| &ask.frame[..]).collect();
     client.send_bytes(&frames.concat()).await.unwrap();
@@ -83,7 +83,7 @@ async fn one_by_one(client: &mut RawClient, asked: &[Ask]) -> Vec<String> {
     said
 }
 
-/// What may be asked of some topics and groups.
+/// A request about one topic or group.
 #[derive(Debug, Clone, Copy)]
 enum Op {
     Create(i32),
@@ -104,7 +104,7 @@ enum Op {
     Shown,
 }
 
-/// With which topic, and which group.
+/// An operation, and the index of its topic and group.
 type Step = (Op, u8);
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
@@ -317,10 +317,9 @@ fn committed(group: &str, topic: &str) -> Ask {
     })
 }
 
-/// Random requests that are sent at once are answered like the same requests one by one.
 #[tokio::test]
 async fn random_requests_at_once_are_answered_as_one_by_one() {
-    // There topics come into being some time after the answer.
+    // Kafka creates topics some time after it responds.
     if skipped_on_kafka() {
         return;
     }
@@ -345,7 +344,7 @@ async fn random_requests_at_once_are_answered_as_one_by_one() {
     }
 }
 
-/// A request that stands alone waits for the one before it, which another task settles. A lost
+/// A request that must run alone waits for the previous one, which another task completes. A lost
 /// wake-up there is rare, and needs threads that compete for the cores.
 #[test]
 #[ignore = "stage stores: takes two minutes"]

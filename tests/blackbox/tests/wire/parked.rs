@@ -1,4 +1,4 @@
-//! Requests that wait for others to come: they must not be what those wait for.
+//! Requests that wait for other requests must not hold the memory that those requests need.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ fn counted(target: &Target) -> u64 {
     counter(target, "fencepost_requests_in_memory_bytes ")
 }
 
-/// Until so many Fetches wait, and none of them holds anything.
+/// Waits until this many Fetch requests are pending and none of them holds request memory.
 async fn await_parked(target: &Target, fetches: usize) {
     let said = format!("fencepost_requests_inflight{{api=\"Fetch\"}} {fetches}");
     let parked = async {
@@ -50,7 +50,7 @@ async fn members(client: &mut RawClient) -> usize {
     response.groups[0].members.len()
 }
 
-/// Members that say more in all than requests may take in memory join one generation.
+/// Members whose combined metadata exceeds `queued.max.request.bytes` join one generation.
 #[tokio::test]
 async fn more_members_wait_to_join_than_requests_fit_into_memory() {
     const MEMBERS: usize = 40;
@@ -70,7 +70,7 @@ async fn more_members_wait_to_join_than_requests_fit_into_memory() {
         client.send(&joining("", 50_000), 3).await.unwrap();
         waiting.push(client);
     }
-    // All of them are read, though none is answered yet.
+    // The broker reads every request, although none has a response yet.
     let mut other = target.connect().await;
     let read = async {
         while members(&mut other).await <= MEMBERS {
@@ -81,7 +81,7 @@ async fn more_members_wait_to_join_than_requests_fit_into_memory() {
         .await
         .unwrap();
     if !on_kafka() {
-        // The last of them may be seen before its bytes are let go.
+        // The last member may be visible before its request memory is released.
         until("let go", || counted(&target) < 1 << 19).await;
     }
     let again = joining(&first.member_id, 1000);
@@ -95,7 +95,7 @@ async fn more_members_wait_to_join_than_requests_fit_into_memory() {
     target.log_is_clean(&[]);
 }
 
-/// Readers that wait for records take nothing from who writes them.
+/// Waiting consumers must leave the budget to producers.
 #[tokio::test]
 async fn readers_that_wait_hold_nothing_of_the_budget() {
     if skipped_on_kafka() {
@@ -120,7 +120,6 @@ async fn readers_that_wait_hold_nothing_of_the_budget() {
     }
 }
 
-/// Nor do those that wait for many partitions.
 #[tokio::test]
 async fn readers_of_many_partitions_hold_nothing_of_the_budget_either() {
     const READERS: usize = 20;

@@ -1,5 +1,5 @@
-//! Large batches that were written or read a moment ago are sent from their files, whatever becomes
-//! of those.
+//! Zero-copy Fetch: large, recently checked batches are sent straight from their journal files,
+//! even if those files are deleted or rewritten meanwhile.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,13 +18,13 @@ use crate::reading::{fetch_batch, fetch_request, partitions, records};
 use crate::trimming;
 
 const VERSION: i16 = 12;
-/// Batches of the topic, a MB each.
+/// Number of 1 MB batches in the topic.
 const BATCHES: i64 = 24;
-/// Journal files of about one batch, and answers of all of them.
+/// Journal files hold about one batch each, and one response can hold all batches.
 const SETTINGS: [(&str, &str); 3] = [
     ("journal.segment.bytes", "1048576"),
     ("queued.max.response.bytes", "1073741824"),
-    // Slow readers are what this is about.
+    // These tests read slowly on purpose.
     ("connections.write.stall.ms", "600000"),
 ];
 
@@ -32,12 +32,12 @@ fn from_files(target: &Target) -> u64 {
     counter(target, "fencepost_sent_from_files_bytes_total ")
 }
 
-/// A batch of one record about `key`.
+/// A batch of one record with this key and value size.
 fn large(key: &str, bytes: usize) -> Bytes {
     keyed(NOBODY, now_ms(), &[(key, Some(&"x".repeat(bytes)))])
 }
 
-/// Whether something comes to hold that nothing tells of; looks so often, 50 ms apart.
+/// Polls a condition up to `looks` times, 50 ms apart. Returns whether it became true.
 async fn holds(looks: u32, mut holds: impl FnMut() -> bool) -> bool {
     let mut pace = tokio::time::interval(Duration::from_millis(50));
     for _ in 0..looks {
@@ -49,7 +49,7 @@ async fn holds(looks: u32, mut holds: impl FnMut() -> bool) -> bool {
     false
 }
 
-/// Fails where something does not come to hold in two minutes.
+/// Waits for a condition, and fails after two minutes.
 pub(crate) async fn until(what: &str, is_so: impl FnMut() -> bool) {
     assert!(holds(2400, is_so).await, "never {what}");
 }
@@ -69,7 +69,7 @@ async fn what_was_written_or_read_a_moment_ago_is_sent_from_its_file() {
     let first = fetch_batch(&mut client, "again", 0).await;
     assert_eq!(first.len(), sent.iter().map(Bytes::len).sum::<usize>());
     sent_from_files(&target, &mut client, "again", &first, large).await;
-    // A process that has not seen them yet looks at all of them once.
+    // After a restart, the first fetch reads and checks every batch.
     target.kill_and_restart();
     let mut client = target.connect().await;
     ops::await_topic(&mut client, "again", 1).await.unwrap();
@@ -78,7 +78,7 @@ async fn what_was_written_or_read_a_moment_ago_is_sent_from_its_file() {
     let read = counter(&target, "fencepost_journal_read_bytes_total ");
     assert!(read > large, "{read}");
     sent_from_files(&target, &mut client, "again", &first, large).await;
-    // And for requests that wait for no answer.
+    // Pipelined requests get the same bytes.
     let request = fetch_request("again", &[(0, 0)]);
     for _ in 0..10 {
         client.send(&request, VERSION).await.unwrap();
@@ -90,8 +90,8 @@ async fn what_was_written_or_read_a_moment_ago_is_sent_from_its_file() {
     target.log_is_clean(&[]);
 }
 
-/// Fetches until all that is large comes from files, which it does for a minute after it was looked
-/// at last. None did before. It is counted when it is out, which may be after it was received.
+/// Fetches until all large batches are sent zero-copy, which happens for a minute after their last
+/// check. The metric must start at 0. It is updated after the send, so it may lag the response.
 async fn sent_from_files(
     target: &Target,
     client: &mut RawClient,
@@ -110,7 +110,7 @@ async fn sent_from_files(
     panic!("never sent from files");
 }
 
-/// A Fetch of all there is.
+/// A Fetch of the whole partition.
 fn greedy(topic: &str) -> FetchRequest {
     let mut request = fetch_request(topic, &[(0, 0)]);
     request.topics[0].partitions[0].partition_max_bytes = 50 << 20;
@@ -124,8 +124,8 @@ async fn fetch_all(client: &mut RawClient, topic: &str) -> Bytes {
     records(answer)
 }
 
-/// A connection that takes little while it does not read, and has been sent a part of everything
-/// from files.
+/// Opens a connection with a small receive buffer and fetches everything without reading. Returns
+/// once the zero-copy send has begun.
 async fn slow_reader(target: &Target, client: &mut RawClient, topic: &str) -> TcpStream {
     for _ in 0..5 {
         fetch_all(client, topic).await;
@@ -136,7 +136,7 @@ async fn slow_reader(target: &Target, client: &mut RawClient, topic: &str) -> Tc
         let before = from_files(target);
         let frame = encode_request(&greedy(topic), VERSION, 1).unwrap();
         stream.write_all(&frame).await.unwrap();
-        // Unless more than a minute went by since it was looked at.
+        // Retry if more than a minute has passed since the batches were checked.
         if holds(400, || from_files(target) > before).await {
             return stream;
         }
@@ -144,7 +144,7 @@ async fn slow_reader(target: &Target, client: &mut RawClient, topic: &str) -> Tc
     panic!("never sent from files");
 }
 
-/// The records of the answer that it has been given in part.
+/// Reads the partly sent response to its end and returns its records.
 async fn read_on(mut stream: TcpStream) -> Bytes {
     let len = usize::try_from(stream.read_u32().await.unwrap()).unwrap();
     let mut body = vec![0; len];
@@ -154,7 +154,7 @@ async fn read_on(mut stream: TcpStream) -> Bytes {
     records(&partitions(&response)[0])
 }
 
-/// A topic whose batches come from files, and what they are.
+/// Creates a topic of large batches, and returns their stored bytes.
 async fn filled(target: &Target, topic: &str, configs: &[(&str, &str)]) -> (RawClient, Bytes) {
     let mut client = target.with_configs(topic, 1, configs).await;
     let batch = large("k", 1_000_000);
@@ -184,7 +184,7 @@ fn number(path: &Path) -> u64 {
     name.rsplit_once('-').unwrap().1.parse().unwrap()
 }
 
-/// Files that hold nothing but batches of the topic: the first has what came before it, too.
+/// Journal files that hold only batches of the topic. The first file also holds earlier data.
 fn its_files(target: &Target) -> Vec<PathBuf> {
     let mut files = journals(target);
     assert!(files.len() > 8, "{files:?}");
@@ -238,7 +238,7 @@ async fn a_slow_reader_of_what_retention_removes_gets_all_of_its_answer() {
     let slow = slow_reader(&target, &mut client, "retained").await;
     let files = its_files(&target);
     set(&mut client, "retained", "retention.bytes", "1").await;
-    // All but the segment that is being written.
+    // Retention keeps the active segment, so check only the older files.
     let files = &files[..files.len() / 2];
     until("unlinked", || files.iter().all(|file| !file.exists())).await;
     assert!(read_on(slow).await == all);
@@ -258,7 +258,7 @@ async fn a_slow_reader_of_a_topic_that_is_compacted_gets_all_of_its_answer() {
     let size = |path: &PathBuf| fs::metadata(path).map_or(0, |file| file.len());
     assert!(files.iter().all(|file| size(file) > 500_000));
     set(&mut client, "compacted", "cleanup.policy", "compact").await;
-    // One record of the key is left, and that is in the last of them at the earliest.
+    // One record of the key survives, in the last of these files or a later one.
     let files = &files[..files.len() / 2];
     let mut pace = tokio::time::interval(Duration::from_millis(50));
     let mut rounds = 0;
@@ -266,7 +266,7 @@ async fn a_slow_reader_of_a_topic_that_is_compacted_gets_all_of_its_answer() {
         rounds += 1;
         assert!(rounds < 2400, "never compacted: {files:?}");
         pace.tick().await;
-        // Makes a segment close.
+        // Rolls a segment.
         let tick = keyed(NOBODY, now_ms(), &[("tick", Some("x"))]);
         assert_eq!(produce(&mut client, "compacted", tick).await.0, 0);
     }
@@ -289,7 +289,7 @@ async fn who_goes_away_in_the_middle_leaves_nothing_behind() {
         let slow = slow_reader(&target, &mut client, "left").await;
         drop(slow);
     }
-    // Reads a part, and goes.
+    // Reads part of the response, then disconnects.
     let mut slow = slow_reader(&target, &mut client, "left").await;
     let mut part = vec![0; 3_000_000];
     slow.read_exact(&mut part).await.unwrap();
@@ -323,7 +323,7 @@ async fn a_file_that_is_cut_ends_the_connection_and_nothing_else() {
         log.lines().filter(|line| said(line)).count() == 1
     })
     .await;
-    // From then on the file is read, and what is wrong with it is told.
+    // Later fetches read the file, and report the corruption.
     let mut client = target.connect().await;
     let response = client.call(&greedy("cut"), VERSION).await.unwrap();
     let answer = &partitions(&response)[0];
@@ -334,7 +334,7 @@ async fn a_file_that_is_cut_ends_the_connection_and_nothing_else() {
     let request = fetch_request("cut", &[(0, next)]);
     let response = client.call(&request, VERSION).await.unwrap();
     assert_eq!(partitions(&response)[0].error_code, 56);
-    // Other places and connections are as they were.
+    // Other offsets and connections are unaffected.
     let last = fetch_batch(&mut other, "cut", BATCHES - 1).await;
     assert!(all.ends_with(&last) && last.len() > 1_000_000);
     assert_eq!(produce(&mut other, "cut", plain(1)).await, (0, BATCHES));

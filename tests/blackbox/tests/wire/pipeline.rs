@@ -1,4 +1,4 @@
-//! Several requests at once: order on one connection, duplicates over two, and acks=0.
+//! Pipelined requests: ordering on one connection, duplicates across two, and acks=0.
 
 use blackbox::raw::batch::{BatchSpec, Record};
 use blackbox::raw::{RawClient, ops};
@@ -16,7 +16,7 @@ async fn sends(client: &mut RawClient, topic: &str, producers: &[P]) -> Vec<i32>
     sent
 }
 
-/// The next answer: correlation id, code, base offset.
+/// Correlation ID, error code and base offset of the next response.
 async fn next(client: &mut RawClient) -> (i32, i16, i64) {
     let (id, response) = client.receive::<ProduceRequest>(9).await.unwrap();
     let answer = &answers(&response)[0];
@@ -90,7 +90,7 @@ async fn a_lost_connection_cancels_nothing_that_was_ordered() {
     let mut client = target.with_topic("lost", 1).await;
     let mut doomed = target.connect().await;
     sends(&mut doomed, "lost", &[P(7, 0, 0, 1), P(7, 0, 1, 1)]).await;
-    // Only the answer to the first is awaited: what came with it was ordered too, or is not yet.
+    // Wait only for the first response. The second batch may or may not have been queued.
     assert_eq!(next(&mut doomed).await.1, 0);
     drop(doomed);
     assert_eq!(
@@ -111,8 +111,8 @@ fn large(id: i64, sequence: i32) -> Bytes {
     BatchSpec { records, ..spec }.build()
 }
 
-/// Twenty connections with five large requests each: more than is admitted at once, and more than
-/// one sync of the disk takes.
+/// Twenty connections send five large requests each, which exceeds both the request memory budget
+/// and the size of one group commit.
 async fn flood(target: &Target, topic: &str, acks: i16) {
     let mut running = Vec::new();
     for id in 0..20 {
@@ -125,7 +125,7 @@ async fn flood(target: &Target, topic: &str, acks: i16) {
                 client.send(&request, 9).await.unwrap();
             }
             if acks == 0 {
-                // Answered only if the connection was not closed for any of them.
+                // This gets a response only if no Produce closed the connection.
                 ops::api_versions(&mut client).await.unwrap();
                 return;
             }
@@ -154,7 +154,7 @@ async fn more_without_acknowledgement_than_is_admitted_loses_nothing() {
     let target = Target::start(&[]);
     let mut client = target.with_topic("silent-flood", 1).await;
     flood(&target, "silent-flood", 0).await;
-    // Ordered behind all of them.
+    // This batch must be appended after all of them.
     let (code, base) = produce(&mut client, "silent-flood", plain(1)).await;
     assert_eq!((code, base), (0, 100));
 }
@@ -165,7 +165,7 @@ async fn acks_zero_is_never_answered() {
     let mut client = target.with_topic("silent", 1).await;
     let request = produce_request("silent", &[(0, Some(plain(3)))]).with_acks(0);
     client.send(&request, 9).await.unwrap();
-    // The next answer is the one to the next request.
+    // The next response belongs to the next request.
     let versions = ops::api_versions(&mut client).await.unwrap();
     assert!(!versions.is_empty());
     let acknowledged = produce_request("silent", &[(0, Some(plain(1)))]);
@@ -191,7 +191,7 @@ async fn an_error_with_acks_zero_closes_the_connection() {
         client.send(&request, 9).await.unwrap();
         assert!(client.receive_frame().await.unwrap().is_none());
     }
-    // Refusals that rest on what the partition knows of a producer.
+    // Rejections that depend on the partition's producer state.
     let mut client = target.connect().await;
     let request = produce_request("silent-error", &[(0, Some(P(8, 3, 0, 1).batch()))]);
     assert_eq!(codes(&client.call(&request, 9).await.unwrap()), [0]);

@@ -1,4 +1,4 @@
-//! What a long poll of Fetch waits for, and what ends it early.
+//! Fetch long polling: what it waits for, and what ends it early.
 
 use std::time::Duration;
 
@@ -12,15 +12,15 @@ use crate::reading::{fetch_request, partitions, records};
 
 /// Far longer than a test.
 const WAIT_MS: i32 = 600_000;
-/// What a test waits for at most.
+/// Client-side timeout.
 const PATIENCE: Duration = Duration::from_mins(2);
 
-/// Reads partitions 0 and 1 of a topic from their start, by name up to version 12.
+/// Starts a long poll of partitions 0 and 1 from offset 0. Versions up to 12 use the topic name.
 async fn poll(client: &mut RawClient, topic: &str, version: i16) {
     let mut request = fetch_request(topic, &[(0, 0), (1, 0)]).with_max_wait_ms(WAIT_MS);
     request.topics[0].topic_id = topic_id(client, topic).await;
     client.send(&request, version).await.unwrap();
-    // It is under way, as far as that can be seen.
+    // Silence is the only sign that the Fetch is waiting.
     assert!(client.is_silent_for(Duration::from_millis(200)).await);
 }
 
@@ -45,7 +45,7 @@ async fn a_long_poll_ends_with_its_topic() {
     }
 }
 
-/// Bytes read of journal files.
+/// Bytes read from journal files so far.
 fn read(target: &Target) -> usize {
     if on_kafka() {
         return 0;
@@ -84,7 +84,7 @@ async fn a_long_poll_reads_when_there_is_enough() {
         let answers = partitions(&answer(&mut reader, 12).await);
         let bytes = answers.iter().map(|answer| records(answer).len());
         assert_eq!(bytes.sum::<usize>(), all);
-        // Each once, or twice if some were there before the poll was.
+        // Each batch is read once, or twice if it was appended before the poll began.
         let bytes = read(&target) - before;
         assert!(bytes < 3 * all, "level {level}: {bytes} of {all}");
     }

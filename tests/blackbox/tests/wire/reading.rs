@@ -16,7 +16,7 @@ use crate::kit::{P, Target, differs, on_kafka, plain, produce};
 
 const VERSION: i16 = 12;
 
-/// A full Fetch without session that does not wait: partitions with their offsets.
+/// A sessionless, non-waiting Fetch of the given (partition, offset) pairs.
 pub(crate) fn fetch_request(topic: &str, partitions: &[(i32, i64)]) -> FetchRequest {
     let wanted = partitions.iter().map(|(partition, offset)| {
         FetchPartition::default()
@@ -40,7 +40,7 @@ pub(crate) fn fetch_request(topic: &str, partitions: &[(i32, i64)]) -> FetchRequ
         .with_topics(vec![topic])
 }
 
-/// Every partition's answer, in order.
+/// Every partition's response, in order.
 pub(crate) fn partitions(response: &FetchResponse) -> Vec<PartitionData> {
     let topics = response.responses.iter();
     topics.flat_map(|topic| topic.partitions.clone()).collect()
@@ -84,13 +84,13 @@ async fn what_was_sent_comes_back_byte_for_byte() {
         let sent = producer.batch();
         let (stored, behind) = rest.split_at(sent.len());
         assert_eq!(stored[..8], base.to_be_bytes());
-        // Offset and leader epoch lie outside the CRC and are the log's.
+        // The broker sets the base offset and leader epoch, which the CRC does not cover.
         assert_eq!(stored[8..12], sent[8..12]);
         assert_eq!(stored[16..], sent[16..]);
         rest = behind;
     }
     assert!(rest.is_empty());
-    // The batch that holds the offset, whole.
+    // A fetch from the middle of a batch returns the whole batch.
     let from_4 = fetch_batch(&mut client, "bytes", 4).await;
     assert_eq!(from_4[..8], 3_i64.to_be_bytes());
     assert_eq!(from_4[..], all[P(7, 0, 0, 3).batch().len()..]);
@@ -175,7 +175,7 @@ async fn r12_a_long_poll_ends_with_the_data_it_waits_for() {
             .with_isolation_level(level)
             .with_max_wait_ms(25_000);
         reader.send(&request, VERSION).await.unwrap();
-        // Nothing comes before there is something.
+        // No response arrives while there are no records.
         assert!(reader.is_silent_for(Duration::from_millis(200)).await);
         assert_eq!(
             produce(&mut writer, "poll", plain(1)).await,
@@ -199,7 +199,7 @@ async fn a_long_poll_is_not_held_by_an_error() {
     let mut codes: Vec<i16> = partitions(&response).iter().map(|p| p.error_code).collect();
     codes.sort_unstable();
     assert_eq!(codes, [0, 1]);
-    // Nor by having nothing to wait for.
+    // A Fetch with no partitions does not wait either.
     let nothing = request.with_topics(Vec::new());
     let response = client.call(&nothing, VERSION).await.unwrap();
     assert!(response.responses.is_empty());
@@ -229,7 +229,7 @@ async fn r13_the_first_batch_is_returned_above_every_limit() {
             .collect();
         assert_eq!(lengths, [batch.len(), 0], "{max_bytes} {partition_max}");
     }
-    // Room for both.
+    // The default limits fit both batches.
     let request = fetch_request("large", &[(0, 0), (1, 0)]);
     let response = client.call(&request, VERSION).await.unwrap();
     assert!(
@@ -245,7 +245,7 @@ pub(crate) async fn leader_epoch(client: &mut RawClient, topic: &str) -> i32 {
     metadata.topics[0].partitions[0].leader_epoch
 }
 
-/// Code of a Fetch and of a ListOffsets that claim to know `epoch`.
+/// Error codes of a Fetch and a ListOffsets with `epoch` as the current leader epoch.
 pub(crate) async fn with_epoch(client: &mut RawClient, topic: &str, epoch: i32) -> (i16, i16) {
     let mut request = fetch_request(topic, &[(0, 0)]);
     request.topics[0].partitions[0].current_leader_epoch = epoch;
@@ -271,14 +271,14 @@ async fn r15_leader_epochs() {
         (75, 75)
     );
     assert_eq!(with_epoch(&mut client, "epochs-r15", -1).await, (0, 0));
-    // To Fetch any negative one is none.
+    // Fetch treats any negative epoch as absent, but ListOffsets only -1.
     assert_eq!(with_epoch(&mut client, "epochs-r15", -2).await, (0, 74));
-    // Batches say under which epoch they were written.
+    // A stored batch records the leader epoch in which it was written.
     let stored = fetch_batch(&mut client, "epochs-r15", 0).await;
     assert_eq!(stored[12..16], epoch.to_be_bytes());
 }
 
-/// KIP-951: who is behind hears at once whom to ask, and under which epoch.
+/// KIP-951: the response to a stale leader epoch names the current leader and its epoch.
 #[tokio::test]
 async fn r15_the_leader_is_named_to_who_knows_an_older_one() {
     if !on_kafka() {
@@ -354,7 +354,7 @@ async fn r07_r09_offsets_by_timestamp() {
         let sent = produce(&mut client, "times", spec.build()).await;
         assert_eq!(sent, (0, i64::from(sequence)));
     }
-    // Version, timestamp asked for; code, offset, timestamp.
+    // Version and requested timestamp, then the expected error code, offset and timestamp.
     for (version, asked, code, offset, timestamp) in [
         (1, -1, 0, 3, -1),
         (10, -1, 0, 3, -1),
@@ -416,7 +416,7 @@ async fn r07_r10_of_a_log_that_begins_later() {
         let response = client.call(&request, VERSION).await.unwrap();
         assert_eq!(partitions(&response)[0].error_code, code, "{offset}");
     }
-    // Version 11 is written like 10, and knows what is stored elsewhere and waits to be.
+    // Version 11 is encoded like 10, and adds -6: the earliest offset pending tiered upload.
     let request = list_request("later", &[(0, -6)]);
     let mut frame = encode_request(&request, 10, 7).unwrap().to_vec();
     frame[6..8].copy_from_slice(&11_i16.to_be_bytes());

@@ -1,5 +1,5 @@
-//! Malformed records of a Produce request (v11). Each row goes to partition 0 beside a good batch
-//! for partition 1.
+//! Malformed records in a Produce request (v11). Each row goes to partition 0, together with a
+//! valid batch for partition 1.
 
 use blackbox::raw::batch::{put_varint, seal};
 use blackbox::raw::{RawClient, ops};
@@ -15,7 +15,7 @@ use crate::kit::{
 use crate::malformed::bounded;
 use crate::reading::list_request;
 
-/// Kafka's codes of partitions 0 and 1; `None`: it never answers.
+/// Kafka's error codes for partitions 0 and 1, or `None` if it never responds.
 type Codes = Option<[i16; 2]>;
 
 struct Row {
@@ -23,7 +23,7 @@ struct Row {
     records: Option<Bytes>,
     transactional: bool,
     kafka: Codes,
-    /// Name of the difference, and our codes.
+    /// Name of the known difference, and Fencepost's error codes.
     ours: Option<(&'static str, [i16; 2])>,
 }
 
@@ -54,14 +54,14 @@ impl Row {
     }
 }
 
-/// Overwrites bytes and makes nothing true again.
+/// Overwrites bytes of a batch without recomputing its length or CRC.
 fn raw(batch: &Bytes, at: usize, with: &[u8]) -> Bytes {
     let mut bytes = BytesMut::from(&batch[..]);
     bytes[at..at + with.len()].copy_from_slice(with);
     bytes.freeze()
 }
 
-/// A record by its parts; the length in front is true.
+/// Encodes a record from its parts, with a correct length prefix.
 fn record(attributes: u8, offset_delta: i64, key: i64, headers: &[u8]) -> Vec<u8> {
     record_at(0, attributes, offset_delta, key, headers)
 }
@@ -90,7 +90,7 @@ fn good(offset_delta: i64) -> Vec<u8> {
     record(0, offset_delta, -1, &[0])
 }
 
-/// A batch with a true header for `count` records and any bytes behind it.
+/// A valid batch header for `count` records, followed by arbitrary bytes.
 pub(crate) fn batch(count: i32, records: &[u8]) -> Bytes {
     let mut bytes = BytesMut::from(&P(-1, -1, -1, 0).batch()[..]);
     bytes[23..27].copy_from_slice(&(count - 1).to_be_bytes());
@@ -278,7 +278,7 @@ fn request(topic: &str, row: &Row) -> ProduceRequest {
     produce_request(topic, &data).with_transactional_id(id)
 }
 
-/// Codes in the order of partitions: Kafka's own is that of a hash map.
+/// Error codes by partition index. Kafka returns partitions in hash map order.
 fn by_index(response: &ProduceResponse) -> Vec<i16> {
     let mut answers = answers(response);
     answers.sort_unstable_by_key(|answer| answer.index);
@@ -294,7 +294,7 @@ async fn ends(client: &mut RawClient, topic: &str) -> Vec<i64> {
 async fn run(topic: &str, rows: &[Row]) {
     let target = Target::alone();
     let mut client = target.with_topic(topic, 2).await;
-    // Asking for a coordinator is what makes Kafka create its topic.
+    // FindCoordinator makes Kafka create its transaction topic.
     let coordinator = FindCoordinatorRequest::default()
         .with_key(text("someone"))
         .with_key_type(1);
@@ -318,7 +318,7 @@ async fn run(topic: &str, rows: &[Row]) {
         let response = client.call(&request, 11).await.unwrap();
         let mut got = by_index(&response);
         if row.transactional {
-            // While the topic of Kafka's coordinator is being made.
+            // Retry NOT_ENOUGH_REPLICAS (19) while Kafka creates its transaction topic.
             let mut pace = tokio::time::interval(std::time::Duration::from_millis(50));
             for _ in 0..600 {
                 if got[0] != 19 {

@@ -1,4 +1,4 @@
-//! One name many times in a request: an answer is as large as what there is, not as what was asked.
+//! Duplicate entries in a request must not increase the size of the response.
 
 use blackbox::raw::{RawClient, decode_response, group, ops};
 use bytes::Bytes;
@@ -20,13 +20,13 @@ use crate::reading::{fetch_request, partitions, records};
 
 const TIMES: usize = 60_000;
 
-/// The body of the answer to a request, behind its correlation id.
+/// The response body, without its correlation ID.
 async fn answer<R: Request>(client: &mut RawClient, request: &R, version: i16) -> Bytes {
     client.send(request, version).await.unwrap();
     client.receive_frame().await.unwrap().unwrap().slice(4..)
 }
 
-/// Fails unless asking for `TIMES` times the same is answered like asking once. The answer.
+/// Asserts that an entry repeated `TIMES` times gets the same response as one, and returns it.
 async fn same<R: Request>(
     client: &mut RawClient,
     version: i16,
@@ -35,7 +35,7 @@ async fn same<R: Request>(
     alike(client, version, request(1), request(TIMES)).await
 }
 
-/// Fails unless both requests have the same answer. The answer.
+/// Asserts that both requests get the same response, and returns it.
 async fn alike<R: Request>(client: &mut RawClient, version: i16, once: R, often: R) -> R::Response {
     let once = answer(client, &once, version).await;
     let often = answer(client, &often, version).await;
@@ -104,7 +104,7 @@ async fn a_partition_is_read_once_as_it_was_named_last() {
     assert_eq!(records(&fetched[0])[..8], 1_i64.to_be_bytes());
 }
 
-/// Kafka answers each of these as often as it is named.
+/// Kafka returns one result per occurrence for these APIs.
 #[tokio::test]
 async fn what_kafka_repeats_is_described_once() {
     if skipped_on_kafka() {
@@ -128,7 +128,7 @@ async fn what_kafka_repeats_is_described_once() {
     let described = same(&mut client, 4, configs).await;
     assert_eq!(described.results.len(), 1);
     assert_eq!(described.results[0].error_code, 0);
-    // The configs of every time that it is named.
+    // The keys of all occurrences are merged.
     let two = DescribeConfigsRequest::default().with_resources(vec![
         resource("described-once", Some(&["retention.ms"])),
         resource("described-once", Some(&["segment.bytes"])),
@@ -227,12 +227,12 @@ async fn a_topic_that_is_named_by_name_and_by_id_is_not_deleted() {
         got.sort_unstable();
         let answered: Vec<i16> = got.iter().map(|(_, _, code)| *code).collect();
         assert_eq!(answered, codes);
-        // Under its name, and with its id.
+        // The result has both the name and the ID.
         assert_eq!(got.last(), Some(&(true, true, 42)));
     }
     let still = ops::metadata(&mut client, "named-both-ways").await.unwrap();
     assert_eq!(still.topics[0].error_code, 0);
-    // A name that says too much is none.
+    // A duplicated name is rejected and then ignored, so the deletion by ID succeeds.
     let request = DeleteTopicsRequest::default()
         .with_topics(vec![named.clone(), named, by_id])
         .with_timeout_ms(30_000);
@@ -274,7 +274,7 @@ async fn where_deletion_is_disabled_nothing_is_deleted() {
 
 #[tokio::test]
 async fn a_topic_that_is_named_twice_is_not_created_and_does_not_grow() {
-    // A thousand of them Kafka does not answer in time.
+    // Kafka times out on a thousand duplicates.
     let many = if on_kafka() { 3 } else { TIMES };
     let target = Target::shared();
     let mut client = target.with_topic("grown-twice", 1).await;

@@ -1,4 +1,4 @@
-//! Records that are too old, or too many, go; and no others.
+//! Retention deletes records past the time or size limit, and no others.
 
 use std::time::Duration;
 
@@ -9,14 +9,14 @@ use crate::compaction::{NOBODY, keyed, set};
 use crate::kit::{P, Target, now_ms, produce, skipped_on_kafka};
 use crate::reading::fetch_request;
 
-/// Kafka looks for the first time after `log.initial.task.delay.ms`.
+/// Frequent retention checks. Kafka's first runs after `log.initial.task.delay.ms`.
 pub(crate) const SOON: [(&str, &str); 2] = [
     ("log.retention.check.interval.ms", "100"),
     ("log.initial.task.delay.ms", "100"),
 ];
 pub(crate) const MEBIBYTE: &str = "1048576";
 
-/// One record of `len` bytes at a time.
+/// A batch of one record with `len` bytes and this timestamp.
 fn record(len: usize, timestamp: i64) -> bytes::Bytes {
     let spec = BatchSpec {
         timestamp_ms: timestamp,
@@ -31,7 +31,7 @@ async fn start(client: &mut RawClient, topic: &str) -> i64 {
     starts.unwrap()[0]
 }
 
-/// Waits until the log begins at `wanted`, and that it stays there.
+/// Waits until the log start offset is `wanted`, and checks that it stays there.
 pub(crate) async fn begins_at(client: &mut RawClient, topic: &str, wanted: i64) {
     let mut pace = tokio::time::interval(Duration::from_millis(50));
     for _ in 0..2400 {
@@ -52,14 +52,14 @@ async fn the_oldest_segments_go_while_the_others_are_enough() {
     let configs = [("segment.bytes", MEBIBYTE)];
     let mut client = target.with_configs("by-size", 1, &configs).await;
     for n in 0..8 {
-        // Two of them are more than a segment.
+        // Two of these records exceed one segment.
         let sent = produce(&mut client, "by-size", record(600_000, 0)).await;
         assert_eq!(sent, (0, n));
     }
     begins_at(&mut client, "by-size", 0).await;
     set(&mut client, "by-size", "retention.bytes", "2200000").await;
     begins_at(&mut client, "by-size", 4).await;
-    // Who reads what went is told so.
+    // Fetching a deleted offset returns OFFSET_OUT_OF_RANGE (1).
     let fetched = client.call(&fetch_request("by-size", &[(0, 3)]), 12).await;
     assert_eq!(fetched.unwrap().responses[0].partitions[0].error_code, 1);
     let sent = produce(&mut client, "by-size", record(600_000, 0)).await;
@@ -71,7 +71,7 @@ async fn the_oldest_segments_go_while_the_others_are_enough() {
 async fn without_a_policy_nothing_goes() {
     let configs = [("segment.bytes", MEBIBYTE), ("retention.bytes", "2200000")];
     let none = ("cleanup.policy", "");
-    // The topic's own, and the broker's.
+    // Set the policy first on the topic, then on the broker.
     for (of_broker, of_topic) in [(None, Some(none)), (Some(("log.cleanup.policy", "")), None)] {
         let settings: Vec<_> = SOON.into_iter().chain(of_broker).collect();
         let target = Target::start(&settings);
@@ -87,7 +87,7 @@ async fn without_a_policy_nothing_goes() {
     }
 }
 
-/// A connection, and a new topic with four records of eight days ago, each in a segment of its own.
+/// Creates a topic with four records from eight days ago, each in its own segment.
 pub(crate) async fn aged(target: &Target, topic: &str, configs: &[(&str, &str)]) -> RawClient {
     let eight_days_ago = now_ms() - 8 * 86_400_000;
     let small = [("segment.bytes", MEBIBYTE)];
@@ -101,7 +101,8 @@ pub(crate) async fn aged(target: &Target, topic: &str, configs: &[(&str, &str)])
     client
 }
 
-/// What was stored meant something, perhaps to keep everything: the broker's defaults are not it.
+/// The invalid config may have been meant to retain records, so the broker's defaults must not
+/// apply.
 #[tokio::test]
 async fn a_topic_whose_configs_do_not_apply_after_a_restart_keeps_its_records() {
     if skipped_on_kafka() {
@@ -140,7 +141,7 @@ async fn it_is_looked_for_first_soon_after_a_restart() {
     if skipped_on_kafka() {
         return;
     }
-    // Behind the first look the next is an hour away.
+    // The second check is an hour after the first.
     let settings = [
         ("log.initial.task.delay.ms", "100"),
         ("log.retention.check.interval.ms", "3600000"),
@@ -168,18 +169,19 @@ async fn a_segment_goes_by_its_largest_timestamp() {
     }
     begins_at(&mut client, "by-time", 0).await;
     set(&mut client, "by-time", "retention.ms", "86400000").await;
-    // The one behind the young segment stays: a log has no holes.
+    // The old segment after the recent one stays, because retention deletes only a prefix.
     begins_at(&mut client, "by-time", 2).await;
     set(&mut client, "by-time", "retention.ms", "-1").await;
     begins_at(&mut client, "by-time", 2).await;
-    // The last segment goes too, and the end stays.
+    // The last segment is deleted too, and the end offset is kept.
     set(&mut client, "by-time", "retention.ms", "1").await;
     begins_at(&mut client, "by-time", 4).await;
     let sent = produce(&mut client, "by-time", record(10, now)).await;
     assert_eq!(sent, (0, 4));
 }
 
-/// Small enough that all segments but the last go, if there are several.
+/// Sets `retention.bytes` so low that only the last segment survives, and checks that nothing is
+/// deleted yet.
 async fn keeps_the_last_segment_only(client: &mut RawClient, topic: &str) {
     set(client, topic, "retention.bytes", "1").await;
     begins_at(client, topic, 0).await;
@@ -189,7 +191,7 @@ async fn keeps_the_last_segment_only(client: &mut RawClient, topic: &str) {
 async fn timestamps_that_reach_far_begin_a_segment_once_the_topic_says_so() {
     let target = Target::start(&SOON);
     let mut client = target.with_topic("by-reach", 1).await;
-    // Small ones would be accounted for together.
+    // The store would track small batches as one unit.
     let late = |n: i64| record(600_000, 1_000_000 + n * 10_000);
     for n in 0..3 {
         assert_eq!(produce(&mut client, "by-reach", late(n)).await, (0, n));

@@ -53,14 +53,14 @@ async fn r18_an_incremental_answer_has_only_news() {
     assert_eq!(indices(&news), [0]);
     assert!(!records(&partitions(&news)[0]).is_empty());
 
-    // The reader moves on: to the end, where nothing is new.
+    // The consumer advances to the end offset, where nothing has changed.
     let moved = fetch_request("session", &[(0, 2)])
         .with_session_id(id)
         .with_session_epoch(3);
     let response = call(&mut client, &moved).await;
     assert!(response.responses.is_empty());
 
-    // Forgotten: its news are no news.
+    // Changes to a forgotten partition are not reported.
     let forget = ForgottenTopic::default()
         .with_topic(ops::topic_name("session"))
         .with_partitions(vec![0]);
@@ -77,7 +77,7 @@ async fn what_is_wanted_and_forgotten_at_once_is_forgotten() {
     let topic = "wanted-and-forgotten";
     let mut client = target.with_topic(topic, 3).await;
     let id = open(&mut client, topic).await;
-    // One that the session has, and one that it has not.
+    // Partition 1 is in the session, and partition 2 is not.
     let forget = ForgottenTopic::default()
         .with_topic(ops::topic_name(topic))
         .with_partitions(vec![1, 2]);
@@ -105,7 +105,7 @@ async fn a_new_high_watermark_alone_is_news() {
     let opened = call(&mut client, &request).await;
     let id = opened.session_id;
     assert_eq!(produce(&mut client, "watermark", plain(1)).await, (0, 1));
-    // Read to the new end before the session asks: no records, but a watermark it has not seen.
+    // Fetch at the new end offset: no records, but a high watermark that the session has not seen.
     let moved = fetch_request("watermark", &[(0, 2)])
         .with_session_id(id)
         .with_session_epoch(1);
@@ -123,7 +123,7 @@ async fn unknown_sessions_and_wrong_epochs() {
     for (request, code) in [
         (incremental(id, 5), 71),
         (incremental(id, 2), 71),
-        // Only -1 is without a session.
+        // Only epoch -1 means sessionless.
         (incremental(id, -2), 71),
         (incremental(id, i32::MIN), 71),
         (incremental(0, -2), 70),
@@ -133,7 +133,7 @@ async fn unknown_sessions_and_wrong_epochs() {
         assert_eq!((response.error_code, response.session_id), (code, 0));
         assert!(response.responses.is_empty());
     }
-    // A wrong epoch ends nothing: the right one still goes on, once.
+    // A wrong epoch does not close the session. The right one is still accepted, once.
     assert_eq!(call(&mut client, &incremental(id, 1)).await.error_code, 0);
     assert_eq!(call(&mut client, &incremental(id, 1)).await.error_code, 71);
     assert_eq!(call(&mut client, &incremental(id, 2)).await.error_code, 0);

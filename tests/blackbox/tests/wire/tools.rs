@@ -1,4 +1,4 @@
-//! Kafka's own tools as judges: what they print of us is what they print of Kafka.
+//! Kafka's command-line tools print the same output for Fencepost as for Kafka.
 
 use blackbox::oracle;
 use blackbox::raw::ops;
@@ -11,7 +11,7 @@ const OFFSETS: &str = "org.apache.kafka.tools.GetOffsetShell";
 const DELETE_RECORDS: &str = "org.apache.kafka.tools.DeleteRecordsCommand";
 const VERSIONS: &str = "org.apache.kafka.tools.BrokerApiVersionsCommand";
 
-/// What a tool prints; fails when the tool does.
+/// Runs a tool and returns its standard output. Panics if the tool fails.
 pub(crate) async fn tool(target: &Target, class: &'static str, args: &str) -> String {
     let address = target.address().to_owned();
     let args: Vec<String> = args.split_whitespace().map(str::to_owned).collect();

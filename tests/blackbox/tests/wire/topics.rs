@@ -37,7 +37,7 @@ async fn metadata_in_every_version() {
     let target = Target::shared();
     let mut client = target.with_topic("meta", 3).await;
     for version in 0..=13 {
-        // Before v4 a client can't say no.
+        // Before v4, a client cannot disable auto-creation.
         let request = by_names(&["meta"], version < 4);
         let response = client.call(&request, version).await.unwrap();
         assert_eq!(response.brokers.len(), 1, "v{version}");
@@ -67,7 +67,7 @@ async fn metadata_in_every_version() {
     }
 }
 
-/// Without an authorizer a client may do everything; it is told when it asks.
+/// Without an authorizer, every operation is authorized. They are returned only on request.
 #[tokio::test]
 async fn metadata_tells_what_the_client_may_do() {
     const NOT_GIVEN: i32 = i32::MIN;
@@ -156,7 +156,7 @@ async fn topics_by_id() {
     }
 }
 
-/// Versions 10 and 11 have the field, and no use for it.
+/// Versions 10 and 11 have a topic ID field in the request, but do not support it.
 #[tokio::test]
 async fn topics_by_id_in_versions_that_only_tell_ids() {
     let target = Target::shared();
@@ -191,7 +191,7 @@ async fn topics_by_id_in_versions_that_only_tell_ids() {
             assert_eq!(response.cluster_id, None, "v{version}");
         }
     }
-    // Nothing of it was done.
+    // The rejected requests auto-created nothing.
     let asked = topic(&mut client, &by_names(&["meta-id-none"], false), 12).await;
     assert_eq!(asked.error_code, 3);
 }
@@ -200,7 +200,7 @@ async fn topics_by_id_in_versions_that_only_tell_ids() {
 async fn a_topic_is_created_by_asking_for_it() {
     let target = Target::shared();
     let mut client = target.connect().await;
-    // Not when the client says no.
+    // Nothing is created if the client disallows it.
     for name in ["auto-4", "auto-12"] {
         let version = name[5..].parse().unwrap();
         let asked = topic(&mut client, &by_names(&[name], false), version).await;
@@ -323,7 +323,7 @@ async fn create_topics_codes() {
         (configured("none", "max.message.bytes", "many"), 40),
         (configured("none", "message.timestamp.type", "Never"), 40),
         (valueless("none", 1), 40),
-        // The name, then the configs, then the partitions.
+        // Validation order: name, configs, partitions.
         (valueless("there.already", 1), 36),
         (valueless("a/b", 0), 17),
         (valueless("none", 0), 40),
@@ -335,7 +335,7 @@ async fn create_topics_codes() {
         ),
     ] {
         let shown = format!("{topic:?}");
-        // Nothing is made: those that ours accepts must not stay.
+        // Validate only, so that topics that Fencepost accepts do not affect later rows.
         let results = create(&mut client, vec![topic], true).await;
         assert_eq!(results[0].error_code, code, "{shown}");
         assert_eq!(results[0].error_message.is_some(), code != 0, "{shown}");
@@ -406,7 +406,7 @@ async fn create_topics_makes_what_it_says() {
     assert_eq!(asked.error_code, 3);
 }
 
-/// Name or id; the answers in order.
+/// Deletes topics by name or ID, and returns the error codes in order.
 async fn delete(client: &mut RawClient, topics: &[(Option<&str>, Uuid)]) -> Vec<i16> {
     let topics = topics.iter().map(|(name, id)| {
         DeleteTopicState::default()

@@ -1,4 +1,4 @@
-//! DeleteRecords: the log begins later.
+//! DeleteRecords, which advances the log start offset.
 
 use blackbox::raw::{RawClient, ops};
 use kafka_protocol::messages::DeleteRecordsRequest;
@@ -8,7 +8,7 @@ use kafka_protocol::messages::delete_records_request::{
 
 use crate::kit::{P, Target, differs, on_kafka, plain, produce};
 
-/// Code and low watermark of every partition.
+/// Sends DeleteRecords. Returns the index, error code and low watermark of every partition.
 pub(crate) async fn delete(
     client: &mut RawClient,
     version: i16,
@@ -56,7 +56,7 @@ async fn the_start_moves_forward_only() {
         (0, 0, 0, 0),
         (0, 5, 0, 5),
         (1, 7, 0, 7),
-        // Where it is already.
+        // At or below the current log start offset.
         (2, 7, 0, 7),
         (2, 3, 0, 7),
         (2, 21, 1, -1),
@@ -124,7 +124,7 @@ async fn the_start_and_the_producers_survive_a_kill() {
     let start = differs("log-start-after-a-crash", 0, 9);
     assert_eq!(bounds(&mut client, "trim-kill").await, (start, 9));
     if !on_kafka() {
-        // Kafka drops its snapshots with the records and knows the producer no longer.
+        // Kafka deletes its snapshots with the records, and so forgets the producer.
         assert_eq!(produce(&mut client, "trim-kill", batch(6)).await, (0, 6));
         assert_eq!(produce(&mut client, "trim-kill", batch(12)).await, (45, -1));
     }
@@ -138,10 +138,10 @@ async fn a_time_is_looked_for_from_the_start_of_the_log_on() {
     assert_eq!(produce(&mut client, "trim-time", plain(10)).await, (0, 0));
     let deleted = delete(&mut client, 2, "trim-time", &[(0, 5)]).await;
     assert_eq!(deleted, [(0, 0, 5)]);
-    // In the middle of a batch.
+    // The log start offset is in the middle of a batch.
     let found = ops::list_offsets(&mut client, "trim-time", 1, 0).await;
     assert_eq!(found.unwrap(), [5]);
-    // Behind all of it, where the next batch reaches it.
+    // The log start offset is past the whole first batch, so the next batch matches.
     assert_eq!(produce(&mut client, "trim-time", plain(1)).await, (0, 10));
     let deleted = delete(&mut client, 2, "trim-time", &[(0, 10)]).await;
     assert_eq!(deleted, [(0, 0, 10)]);
@@ -149,7 +149,7 @@ async fn a_time_is_looked_for_from_the_start_of_the_log_on() {
     assert_eq!(found.unwrap(), [10]);
 }
 
-/// Compaction keeps the newest record of each key, and nothing else may take it.
+/// With `cleanup.policy=compact`, nothing may remove the newest record of a key.
 #[tokio::test]
 async fn what_is_only_compacted_is_not_deleted() {
     let target = Target::shared();
@@ -169,14 +169,14 @@ async fn what_is_only_compacted_is_not_deleted() {
             spec.records[0].key = Some(topic.into());
             assert_eq!(produce(&mut client, topic, spec.build()).await.0, 0);
         }
-        // Whatever the offset.
+        // The policy is checked before the offset.
         for (offset, expected) in [7, 1, -1].into_iter().zip(expected) {
             let answer = delete(&mut client, 2, topic, &[(0, offset)]).await;
             assert_eq!(answer, [expected], "{policy} to {offset}");
         }
         let start = expected[2].2.max(0);
         assert_eq!(bounds(&mut client, topic).await, (start, 2), "{policy}");
-        // What is not there is not judged by any policy.
+        // An unknown partition is reported before the policy is checked.
         let answer = delete(&mut client, 2, topic, &[(1, -1)]).await;
         assert_eq!(answer, [(1, 3, -1)], "{policy}");
     }

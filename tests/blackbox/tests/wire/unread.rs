@@ -1,5 +1,5 @@
-//! Clients that ask for much and never read it: what they cost is bounded, and those that
-//! read are served beside them.
+//! Clients that request large responses and never read them use bounded memory, and do not block
+//! other clients.
 
 use std::time::Duration;
 
@@ -31,15 +31,15 @@ async fn filled(target: &Target, topic: &str) -> RawClient {
     client
 }
 
-/// A Fetch of all there is.
+/// A Fetch of the whole partition from offset `from`.
 fn greedy(topic: &str, from: i64) -> FetchRequest {
     let mut request = fetch_request(topic, &[(0, from)]).with_max_wait_ms(500);
     request.topics[0].partitions[0].partition_max_bytes = 50 << 20;
     request
 }
 
-/// Connections that have asked for everything, many times, and read nothing: more than the
-/// kernel holds for them.
+/// Opens connections that fetch everything many times and never read. Their responses exceed the
+/// kernel's socket buffers.
 async fn hoarders(target: &Target, topic: &str, count: usize) -> Vec<RawClient> {
     let mut clients = Vec::new();
     for _ in 0..count {
@@ -53,7 +53,7 @@ async fn hoarders(target: &Target, topic: &str, count: usize) -> Vec<RawClient> 
     clients
 }
 
-/// Reads the topic to its end; how many answers had no records.
+/// Reads the topic to its end. Returns the number of responses without records.
 async fn read_all(client: &mut RawClient, topic: &str) -> u32 {
     let (mut next, mut empty) = (0, 0);
     while next < BATCHES {
@@ -80,7 +80,7 @@ async fn eighty_clients_that_never_read_cost_a_bounded_amount() {
     if skipped_on_kafka() {
         return;
     }
-    // Twice queued.max.response.bytes, whose default is 128 MiB, and what the rest of it takes.
+    // Twice `queued.max.response.bytes` (default 128 MiB), plus the broker's other memory.
     let limit = (2 * 128 + 64) * MIB;
     let target = Target::start(&[]);
     let mut client = filled(&target, "unread").await;
@@ -110,7 +110,7 @@ async fn who_hoards_answers_while_others_wait_is_closed() {
         let log = target.gateway(|gateway, _| gateway.log().unwrap());
         log.lines().filter(|line| line.contains(said)).count()
     };
-    // Served again and again, though the eight could hold more than all there is for ever.
+    // The reader keeps making progress, although the stalled clients could hold the whole budget.
     while closed() < 3 {
         read_all(&mut client, "hoarded").await;
     }
@@ -119,7 +119,7 @@ async fn who_hoards_answers_while_others_wait_is_closed() {
     target.log_is_clean(&[]);
 }
 
-/// Answers that describe much share the bound: they are not made before there is room for them.
+/// Large describe responses share the budget, and are not built until it has space for them.
 #[tokio::test]
 async fn who_asks_what_everything_is_and_never_reads_costs_a_bounded_amount() {
     if skipped_on_kafka() {
@@ -150,21 +150,21 @@ async fn who_asks_what_everything_is_and_never_reads_costs_a_bounded_amount() {
         }
         hoarders.push(client);
     }
-    // Who reads is answered beside them, when one of them was closed for what it holds.
+    // A client that reads gets its response once a stalled connection has been closed.
     let mut client = client.with_patience(Duration::from_mins(2));
     let answer = client.call(&all, 4).await.unwrap();
     assert_eq!(answer.results.len(), 300);
     assert!(answer.results.iter().all(|result| result.error_code == 0));
     let after = target.process(|process| process.rss_peak_bytes().unwrap());
     let grown = after - before;
-    // 288 answers of more than a MiB, which take several times that before they are sent.
+    // 288 responses of over 1 MiB each, which take several times that before they are encoded.
     assert!(grown < 96 * MIB, "{} MiB more", grown / MIB);
     drop(hoarders);
     assert!(serves(&target).await);
     target.log_is_clean(&[]);
 }
 
-/// Bytes of answers in memory, as the gateway counts them.
+/// Bytes of responses in memory, as the gateway counts them.
 fn counted(target: &Target) -> u64 {
     counter(target, "fencepost_responses_in_memory_bytes ")
 }
@@ -179,7 +179,8 @@ async fn await_counted(target: &Target, is_reached: impl Fn(u64) -> bool) {
     reached.unwrap();
 }
 
-/// A few bytes of a session bring the news of all its partitions, records or not: they are counted.
+/// A tiny incremental Fetch can return every partition of its session. That response counts against
+/// the budget even if it has no records.
 #[tokio::test]
 async fn answers_of_wide_sessions_are_counted_without_records() {
     const PARTITIONS: i32 = 30_000;
@@ -188,7 +189,7 @@ async fn answers_of_wide_sessions_are_counted_without_records() {
     }
     let target = Target::start(&[]);
     let mut client = target.connect().await;
-    // There are none of them, which is news each time.
+    // The partitions do not exist, so every response repeats their errors.
     let wanted: Vec<(i32, i64)> = (0..PARTITIONS).map(|partition| (partition, 0)).collect();
     let first = fetch_request("nowhere", &wanted).with_session_epoch(0);
     let opened = client.call(&first, VERSION).await.unwrap();
@@ -201,7 +202,7 @@ async fn answers_of_wide_sessions_are_counted_without_records() {
             .with_session_epoch(epoch);
         hoarder.send(&next, VERSION).await.unwrap();
     }
-    // More than 200 MiB, of which the kernel holds a part: one is left that nobody takes.
+    // The responses total over 200 MiB. The kernel buffers some, and one stays in the broker.
     await_counted(&target, |bytes| bytes > 1 << 20).await;
     drop(hoarder);
     await_counted(&target, |bytes| bytes == 0).await;

@@ -1,4 +1,4 @@
-//! `virtual.replicas`: one broker that reports several replicas. A key of Fencepost's own.
+//! `virtual.replicas`, a Fencepost config that makes one broker report several replicas.
 
 use blackbox::raw::{RawClient, ops};
 use kafka_protocol::messages::create_partitions_request::{
@@ -18,7 +18,7 @@ fn brokers(ids: &[i32]) -> Vec<BrokerId> {
     ids.iter().copied().map(BrokerId).collect()
 }
 
-/// Code and replication factor that a creation is answered with.
+/// Creates a topic. Returns the response's error code and replication factor.
 async fn create(client: &mut RawClient, topic: CreatableTopic) -> (i16, i16) {
     let request = CreateTopicsRequest::default()
         .with_topics(vec![topic])
@@ -69,7 +69,7 @@ async fn a_lone_broker_reports_the_replicas_that_it_is_told_to() {
             MetadataRequestTopic::default().with_name(Some(ops::topic_name("three"))),
         ]));
         let metadata = client.call(&request, version).await.unwrap();
-        // Nobody can connect to the others.
+        // The virtual replicas are not listed as brokers.
         assert_eq!(metadata.brokers.len(), 1, "v{version}");
         assert_eq!(metadata.topics[0].partitions.len(), 2, "v{version}");
         for partition in &metadata.topics[0].partitions {
