@@ -77,7 +77,7 @@ async fn a_stuck_transaction_is_found_and_aborted_through_any_broker() {
         ["reaper-run"; 3]
     );
 
-    // While a coordinator is missing, nothing is said to hang.
+    // While its coordinator is down, a transaction is not reported as hanging.
     let lso = format!("topics/t/partitions/{}/lso", three.led_by(0).await);
     let holder = |three: &Three| three.get(0, &lso)["holder"].take();
     eventually("the abort completes", || {

@@ -1,4 +1,4 @@
-//! What follows a partition, a group and a transactional id to their next broker.
+//! Partition, group and transaction state survives a move to another broker.
 
 use std::time::Duration;
 

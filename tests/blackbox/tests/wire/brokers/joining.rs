@@ -1,4 +1,4 @@
-//! Who may join, and what every member shows.
+//! Which brokers may join a cluster, how members route requests, and the peer port.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -77,7 +77,7 @@ async fn every_broker_routes_and_forwards() {
         let metadata = ops::metadata(&mut client, "t").await.unwrap();
         assert_eq!(metadata.brokers.len(), 3);
         assert_eq!(metadata.topics[0].partitions[0].replica_nodes.len(), 3);
-        // A change through any broker is in force on all of them when it is acknowledged.
+        // A change through any broker is in effect on all of them once it is acknowledged.
         let size = (2_000 + id).to_string();
         ops::set_config(&mut client, "t", "max.message.bytes", &size)
             .await
@@ -144,7 +144,7 @@ fn idle_connections_do_not_block_the_peer_port() {
         status()["members"][0]["peer"].is_string()
     });
     let status = status();
-    // Each is served, and then stalls. There are more than the port holds.
+    // Each connection gets its challenge and then stalls. Together they exceed the port's limit.
     let stall = |_| {
         let mut stream = connect_to_peer_port(&status);
         stream.write_all(&hello(&status)).unwrap();
@@ -159,7 +159,7 @@ fn idle_connections_do_not_block_the_peer_port() {
 fn strangers_are_disconnected(three: &Three) {
     let status = three.cluster.status().unwrap();
     let wrong_secret = [hello(&status), frame(&[7; 32])].concat();
-    // The challenge is all that any of them receives.
+    // None of these connections receives more than the challenge.
     for (sent, received) in [
         (wrong_secret, 28),
         (frame(b"\"ping\""), 0),

@@ -46,7 +46,7 @@ fn eventually(what: &str, condition: impl FnMut() -> bool) {
 }
 
 impl Three {
-    /// With a topic `t` that has one partition on each broker.
+    /// Starts the cluster with a topic `t` that has one partition on each broker.
     async fn start() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let cluster = Cluster::start(&dir.path().join("data"), options).unwrap();
@@ -84,7 +84,7 @@ impl Three {
         panic!("broker {id} leads nothing");
     }
 
-    /// A name whose transactional id and group a broker coordinates.
+    /// A name that broker `id` coordinates both as a transactional ID and as a group ID.
     async fn name_on(&self, id: usize) -> String {
         for name in (0..1_000).map(|n| format!("name-{n}")) {
             if (
@@ -116,7 +116,8 @@ impl Three {
         session
     }
 
-    /// The codes and base offsets of one batch, sent to the partition's leader until it has one.
+    /// Produces one batch and returns its error code and base offset. Retries on
+    /// `NOT_LEADER_OR_FOLLOWER (6)`.
     async fn produce(&self, partition: i32, batch: P) -> (i16, i64) {
         for _ in 0..10_000 {
             let mut leader = self.connect(Duty::Partition("t", partition)).await;

@@ -31,7 +31,7 @@ async fn a_replaced_broker_returns_no_old_offset_to_waiting_reads() {
 
     let from = [(partition, 5)];
     let resume = async {
-        // The requests are in its sockets by then.
+        // After this wait, the requests are queued in the paused broker's sockets.
         assert!(idle.is_silent_for(Duration::from_millis(100)).await);
         three.cluster.heal().unwrap();
     };

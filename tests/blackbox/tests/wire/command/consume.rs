@@ -160,7 +160,7 @@ async fn transactions_are_seen_by_isolation() {
     assert_eq!(committed, "plain\ncli-yes\n");
     let everything = consume(&target, &[topic, "-e", "--isolation", "read_uncommitted"]).await;
     assert_eq!(everything, "plain\ncli-yes\ncli-no\ncli-open\nbehind\n");
-    // Offsets of markers are 2 and 4.
+    // The markers are at offsets 2 and 4.
     let format = ["-f", "%o %x %s\\n"];
     let txn = consume(&target, &[&[topic, "-e", "--txn"], &format[..]].concat()).await;
     let expected = "0 none plain\n1 committed cli-yes\n2 committed COMMIT\n3 aborted cli-no\n\
@@ -241,7 +241,7 @@ async fn a_reader_that_is_slow_gets_every_line_though_interrupted() {
     loop {
         match line(&mut printed).len() {
             0 => break,
-            // Each is whole.
+            // No line is truncated.
             len => assert_eq!(len, 1_001),
         }
         count += 1;
@@ -267,7 +267,7 @@ async fn a_broker_that_comes_back_is_read_on() {
     assert_eq!(ended(child).await.code, Some(0));
 }
 
-/// Its records go while it waits for somebody to take what it prints.
+/// The records are deleted while the command is blocked on a full stdout pipe.
 #[tokio::test]
 async fn a_reader_that_the_log_left_behind_says_what_there_is() {
     let target = Target::shared();
@@ -279,7 +279,7 @@ async fn a_reader_that_the_log_left_behind_says_what_there_is() {
     let mut child = start(&target, "consume", &["cli-behind"]);
     let mut printed = lines(&mut child);
     assert_eq!(line(&mut printed).len(), 1_001);
-    // An answer has a part of it, and that is more than fits into a pipe.
+    // One Fetch response holds only some of the records, but more than fit into the pipe.
     let deleted = crate::trimming::delete(&mut client, 2, "cli-behind", &[(0, -1)]).await;
     assert_eq!(deleted, [(0, 0, 2_000)]);
     while !line(&mut printed).is_empty() {}

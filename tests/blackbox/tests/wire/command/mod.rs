@@ -19,7 +19,7 @@ use serde_json::Value;
 
 use crate::kit::{Target, now_ms};
 
-/// What a command said.
+/// The exit code, stdout and stderr of a command.
 #[derive(Debug)]
 struct Said {
     code: Option<i32>,
@@ -36,13 +36,13 @@ impl Said {
         }
     }
 
-    /// The output of a command that did what it was asked to.
+    /// Asserts success and returns stdout.
     fn ok(self) -> String {
         assert_eq!(self.code, Some(0), "{}{}", self.out, self.err);
         self.out
     }
 
-    /// What a command that ended with `code` complained of.
+    /// Asserts the exit code and returns stderr.
     fn failed(self, code: i32) -> String {
         assert_eq!(self.code, Some(code), "{}{}", self.out, self.err);
         assert!(!self.err.is_empty(), "no reason");
@@ -54,8 +54,8 @@ impl Said {
     }
 }
 
-/// `fencepost VERB ARGS...` of a broker, patient with a slow machine unless the arguments say
-/// otherwise.
+/// Builds `fencepost VERB ARGS...` for `target`. Unless `args` sets a timeout, it gets one that is
+/// long enough for a slow machine.
 fn command(target: &Target, verb: &str, args: &[&str]) -> Command {
     let mut command = Command::new(binary().unwrap());
     command.args([verb, "--bootstrap-server", target.address()]);
@@ -66,7 +66,7 @@ fn command(target: &Target, verb: &str, args: &[&str]) -> Command {
     command
 }
 
-/// Runs a command on `input` to its end.
+/// Runs a command to completion with `input` on stdin.
 async fn run(mut command: Command, input: impl Into<Vec<u8>>) -> Said {
     let input = input.into();
     let run = move || {
@@ -86,7 +86,7 @@ async fn fencepost(target: &Target, verb: &str, args: &[&str]) -> Said {
     run(command(target, verb, args), "").await
 }
 
-/// A command with pipes that is left running.
+/// Spawns a command with piped stdio and leaves it running.
 fn start(target: &Target, verb: &str, args: &[&str]) -> Child {
     let mut command = command(target, verb, args);
     let piped = command.stdin(Stdio::piped()).stdout(Stdio::piped());

@@ -67,7 +67,8 @@ async fn lines_become_records_with_sequence_numbers() {
     );
 }
 
-/// Of five partitions: 479470107, 1173551340 and 1357151166 are the hashes without their signs.
+/// The keys' non-negative murmur2 hashes are 479470107, 1173551340 and 1357151166, taken modulo
+/// five partitions.
 #[tokio::test]
 async fn records_of_a_key_go_where_kafkas_producer_puts_them() {
     let target = Target::shared();
@@ -188,7 +189,7 @@ async fn a_transaction_is_committed_at_the_end_or_aborted() {
     assert_eq!(nothing.ok(), "");
 }
 
-/// Awaits that partition 0 has records up to `end`.
+/// Waits until the end offset of partition 0 reaches `end`.
 async fn await_end(client: &mut blackbox::raw::RawClient, topic: &str, end: i64) {
     let mut pace = tokio::time::interval(std::time::Duration::from_millis(20));
     for _ in 0..1_500 {
@@ -264,7 +265,7 @@ async fn a_broker_that_dies_makes_it_fail_and_one_that_comes_back_does_not() {
     drop(stdin);
     let said = ended(child).await;
     assert_eq!(said.code, Some(3), "{}", said.err);
-    // The first was written; whether that was heard in time, too, is left open.
+    // The first record was written, but the kill may have come before its acknowledgement.
     let says = |record: &str, acknowledged: &str| {
         said.err.contains(record) && said.err.contains(acknowledged)
     };

@@ -1,4 +1,4 @@
-//! `fencepost topic` beside Kafka's tools.
+//! `fencepost topic`, compared with Kafka's tools.
 
 use blackbox::raw::ops;
 use serde_json::json;
@@ -128,7 +128,7 @@ async fn configs_and_partitions_are_altered_or_nothing_is() {
     let line = "cli-alter  max.message.bytes  2000   DYNAMIC_TOPIC_CONFIG";
     assert!(ours.lines().any(|found| found == line), "{ours}");
 
-    // The config would do, the partitions do not: neither is changed.
+    // The config is valid but the partition count is not, so neither is changed.
     let refused = ["alter", "cli-alter", "-s", "max.message.bytes=1", "-p", "2"];
     let complaint = fencepost(&target, "topic", &refused).await.failed(1);
     assert!(complaint.contains("(37)"), "{complaint}");

@@ -1,4 +1,4 @@
-//! The console and the API behind it. These tests run on Fencepost only.
+//! The console and its admin API. These tests run on Fencepost only.
 
 mod api;
 pub(crate) mod events;

@@ -1,4 +1,4 @@
-//! Group configs, the switch, and what the product's own tools show.
+//! Group configs, disabling the protocol, and the CLI's and admin API's view of a group.
 
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::incremental_alter_configs_request::{

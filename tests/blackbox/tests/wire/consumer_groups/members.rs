@@ -20,7 +20,8 @@ async fn a_partition_moves_only_after_its_owner_has_given_it_up() {
     assert_eq!((b.epoch, b.owned.len()), (first + 1, 0));
     group.obey(&mut a, group.idle(&before)).await;
     assert_eq!((a.epoch, a.owned.len()), (first, 2));
-    // Neither silence nor the old list acknowledges.
+    // The revocation is not acknowledged by omitting the owned partitions or resending the old
+    // ones.
     assert_eq!(group.send(group.idle(&a)).await.member_epoch, first);
     assert_eq!(group.send(group.full(&before)).await.member_epoch, first);
     group.beat(&mut b).await;
@@ -42,7 +43,7 @@ async fn a_partition_moves_only_after_its_owner_has_given_it_up() {
         "moves"
     );
 
-    // The response to the acknowledgement is lost, and the member repeats it.
+    // The response to the acknowledgement is lost, and the member retries.
     assert_eq!(group.send(group.full(&a)).await.member_epoch, first + 1);
     group.beat(&mut a).await;
     assert_eq!(group.code(&before).await, 110);

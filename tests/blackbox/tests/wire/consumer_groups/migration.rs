@@ -16,7 +16,7 @@ impl Group {
             .unwrap()
     }
 
-    /// A leader gives itself `assignment`.
+    /// Sends SyncGroup and returns the assigned partitions. A leader assigns itself `assignment`.
     async fn sync_with(&mut self, joined: &JoinGroupResponse, assignment: Bytes) -> Vec<i32> {
         let given = [(joined.member_id.clone(), assignment)];
         let synced = classic::sync(&mut self.client, self.name, joined, &given)

@@ -57,7 +57,7 @@ struct Group {
     topic: Uuid,
 }
 
-/// What a member knows.
+/// The client-side state of a member.
 #[derive(Debug, Clone, Default)]
 struct Member {
     id: &'static str,
@@ -84,7 +84,7 @@ impl Group {
         }
     }
 
-    /// A heartbeat that says nothing new.
+    /// A heartbeat that omits every optional field, meaning that nothing changed.
     fn idle(&self, member: &Member) -> ConsumerGroupHeartbeatRequest {
         ConsumerGroupHeartbeatRequest::default()
             .with_group_id(group_id(self.name))
@@ -93,7 +93,7 @@ impl Group {
             .with_member_epoch(member.epoch)
     }
 
-    /// One that repeats everything, which is a join at epoch 0.
+    /// A heartbeat with the subscription and owned partitions. At epoch 0 it is a join.
     fn full(&self, member: &Member) -> ConsumerGroupHeartbeatRequest {
         let owned = TopicPartitions::default().with_topic_id(self.topic);
         let owned = owned.with_partitions(member.owned.clone());
@@ -118,7 +118,8 @@ impl Group {
         self.send(self.full(member)).await.error_code
     }
 
-    /// Sends a request that must succeed, and obeys the response.
+    /// Sends a request that must succeed, and applies the returned epoch and assignment to
+    /// `member`.
     async fn obey(&mut self, member: &mut Member, request: ConsumerGroupHeartbeatRequest) {
         let response = self.send(request).await;
         assert_eq!(response.error_code, 0, "{response:?}");

@@ -28,7 +28,7 @@ impl Group {
         self.client.call(&request, version).await.unwrap().topics[0].partitions[0].error_code
     }
 
-    /// In a transaction of its own.
+    /// Sends TxnOffsetCommit in a new transaction, and returns its error code.
     async fn stage(&mut self, (member, epoch): (&str, i32), partition: i32) -> i16 {
         let (client, id) = (&mut self.client, self.name);
         txn::await_coordinator(client, id).await.unwrap();

@@ -83,7 +83,7 @@ impl Node {
     }
 }
 
-/// A source and a target, with the start of a `mirror` and a `verify` command for them.
+/// Returns a source, a target, and the base `mirror` and `verify` command lines for them.
 fn two() -> (Node, Node, String, String) {
     let (source, target) = (Node::start(), Node::start());
     let (from, to) = (&source.address, &target.address);

@@ -117,7 +117,7 @@ async fn groups_must_resume_at_the_same_record() {
     }
     left.commit("<g>", "t", 3).await;
     expect_text(1, &verify, &["offset 3 on LEFT, but none on RIGHT"]);
-    // Only a marker lies between 3 and 4.
+    // Offset 3 is a marker, so offsets 3 and 4 resume at the same record.
     for (offset, code, found) in [
         (4, 0, "the same record"),
         (1, 1, "replay 2 records"),
@@ -169,7 +169,7 @@ async fn what_cannot_be_read_is_never_equal() {
         &format!("{verify} --topics t"),
         &["TOPIC_AUTHORIZATION_FAILED"],
     );
-    // A difference outranks what is unknown.
+    // A difference takes precedence over an inconclusive result.
     left.run("topic create absent", "");
     expect(1, &verify);
     right.gateway.stop().unwrap();

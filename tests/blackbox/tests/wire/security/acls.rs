@@ -1,4 +1,4 @@
-//! Requests that are allowed in part, lists, and the ACL APIs themselves.
+//! Partly authorized requests, filtered listings, and the ACL APIs.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use super::{
 };
 use crate::kit::{plain, produce};
 
-/// Commits offset 1, once the coordinator is there.
+/// Commits offset 1, retrying until the coordinator is available.
 pub(super) async fn commit(admin: &mut RawClient, group: &str, topic: &str) {
     let mut pace = tokio::time::interval(Duration::from_millis(100));
     for _ in 0..600 {

@@ -25,7 +25,8 @@ struct Port {
 }
 
 impl Port {
-    /// With an authorizer. `{dir}` stands for the directory of the files `admin` and `readers`.
+    /// Starts a broker with an authorizer. In `settings`, `{dir}` stands for the directory of the
+    /// token files `admin` and `readers`.
     fn start(settings: &[&str]) -> Self {
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("admin"), ADMIN).unwrap();
@@ -157,7 +158,7 @@ fn a_removed_token_loses_its_access_its_sessions_and_its_streams() {
     stream.read_exact(&mut status).unwrap();
     assert_eq!(&status, b"HTTP/1.0 200");
 
-    // A mistake in the same edit does not keep the token alive.
+    // An invalid line in the same edit does not keep the removed token valid.
     let edited = format!("short\n# {removed}\n#{removed}\n{kept} # was {removed}\n");
     fs::write(port.file("readers"), edited).unwrap();
     eventually(|| {
@@ -170,7 +171,7 @@ fn a_removed_token_loses_its_access_its_sessions_and_its_streams() {
     assert_eq!(signed_in(), [true, false, true]);
     stream.read_to_end(&mut Vec::new()).unwrap();
 
-    // A token that returns does not revive its sessions.
+    // Restoring a token does not restore its sessions.
     let next = "next-01234567890";
     fs::write(port.file("readers"), READERS.join("\n")).unwrap();
     fs::write(port.file("admin"), next).unwrap();

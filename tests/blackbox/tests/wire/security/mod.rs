@@ -1,4 +1,4 @@
-//! SASL and ACLs. What needs certificates or real clients is in `clients/security`.
+//! SASL and ACLs. Tests that need certificates or real clients are in `clients/security`.
 
 /// Sets fields: `name = value`, `list[fields of one item]` and `optional_list?[...]`.
 macro_rules! fill {
@@ -57,6 +57,7 @@ const DELETE: i8 = 6;
 const ALTER: i8 = 7;
 const DESCRIBE: i8 = 8;
 
+/// Converts a name to any of the protocol's string types.
 fn n<T: From<StrBytes>>(name: &str) -> T {
     text(name).into()
 }

@@ -1,4 +1,4 @@
-//! The exchange, and what a connection can do before and after it.
+//! The SASL exchange, and which requests a connection may send before and after it.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What the volume and the SCRAM challenges reveal to a stranger.
+//! The volume and the SCRAM challenges reveal no secrets or user names to outsiders.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

@@ -1,4 +1,4 @@
-//! Every API, in every version, for a principal with exactly the rights that it needs, and for one
+//! Every API, in every version, for a principal with exactly the required permissions, and for one
 //! that lacks each of them in turn.
 
 use std::fmt::Debug;
@@ -15,7 +15,7 @@ use super::{
 use crate::apis::SERVED;
 use crate::kit::{P, plain};
 
-/// A right, and the error code without it.
+/// A required permission, and the error code returned without it.
 type Need = (Right, i16);
 
 struct Row {
@@ -206,7 +206,7 @@ fn every_api_has_a_row() {
 
 #[tokio::test]
 async fn every_api_checks_what_kafka_checks() {
-    // User `R-L` has the rights of row R, except the one at L.
+    // User `uR-L` has the permissions of row R, except the one at index L.
     let users = rows(Uuid::nil()).into_iter().enumerate();
     let users =
         users.flat_map(|(at, row)| (0..=row.needs.len()).map(move |it| format!("{at}-{it}")));

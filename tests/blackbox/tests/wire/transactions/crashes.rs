@@ -12,8 +12,8 @@ use crate::txn_apis::{
     add, await_state, begin, connect, describe, end, id_of, init_by, init_request, produce,
 };
 
-/// What Kafka may do behind a crash: it depends on what has a leader first, the log of its
-/// coordinator or the partition.
+/// After a crash Kafka may drop markers, depending on whether the coordinator's log or the
+/// partition gets a leader first.
 const DROPPED: &str = "markers-without-a-leader";
 
 #[tokio::test]
@@ -48,7 +48,8 @@ async fn after_kill_9_readers_see_what_they_saw() {
         let answer = &partitions(&answer)[0];
         assert_eq!(answer.last_stable_offset, 3, "round {round}");
         assert_eq!(aborted(answer), Some(vec![(gone.0, 0)]), "round {round}");
-        // The transaction goes on without asking; what is repeated is not stored twice.
+        // The transaction continues without a new AddPartitionsToTxn, and the retry is
+        // deduplicated.
         assert_eq!(
             send(&mut client, "killed/b", "killed", first, TV1).await,
             (0, 3)
@@ -58,7 +59,7 @@ async fn after_kill_9_readers_see_what_they_saw() {
         end(&mut client, "killed/b", (pid, epoch), true, 3).await.0,
         0
     );
-    // Decided: whatever is killed when, it is finished, and once.
+    // The commit is decided, so it completes exactly once whenever the kill comes.
     target.kill_and_restart();
     client = connect(&target, "killed/b").await;
     await_state(&mut client, "killed/b", "CompleteCommit").await;
@@ -73,7 +74,7 @@ async fn after_kill_9_readers_see_what_they_saw() {
     target.log_is_clean(&[]);
 }
 
-/// From, to, and whether something is missing before, of the transitions of an id.
+/// The transitions of a transactional ID, each as `(from, to, gapBefore)`.
 fn history(target: &Target, id: &str) -> Vec<(String, String, bool)> {
     let answer = target.admin(&format!("/api/v1/transactions/{id}/history"));
     let body = &answer.body;
@@ -110,9 +111,10 @@ async fn after_kill_9_each_step_is_in_the_history_once() {
         ("PrepareCommit", "CompleteCommit"),
     ];
     let steps = steps.map(|(from, to)| (from.to_owned(), to.to_owned(), false));
-    // The last line is in its file, what it says only in memory: whoever starts does it again.
+    // `CompleteCommit` is in the history file but not yet in the slot's file, so each startup
+    // repeats that transition.
     for round in 0..3 {
-        // It is recorded behind what it says.
+        // The history is written asynchronously, after the transition.
         let mut pace = tokio::time::interval(Duration::from_millis(20));
         let mut left = 3_000;
         while history(&target, "steps").len() < steps.len() && left > 0 {
@@ -134,7 +136,8 @@ async fn t46_what_was_not_decided_before_a_kill_goes_on_or_times_out() {
     let target = Target::start(&[(reaps, "100")]);
     target.with_topic("t46", 1).await;
     let mut client = connect(&target, "t46").await;
-    // Kafka starts so slowly; of ours the batch must come before.
+    // Kafka needs longer because it starts slowly. On Fencepost, the timeout only has to outlast
+    // the Produce.
     let timeout_ms = if on_kafka() { 40_000 } else { 15_000 };
     let request = init_request("t46", (-1, -1)).with_transaction_timeout_ms(timeout_ms);
     let (code, pid, epoch) = init_by(&mut client, &request, 4).await;
@@ -184,8 +187,8 @@ async fn t47_what_was_decided_before_a_kill_reaches_every_partition() {
     let sent = produce(&mut client, &request, TV1).await;
     assert!(sent.iter().all(|one| one.error_code == 0), "{sent:?}");
     assert_eq!(end(&mut client, "t47", (pid, epoch), true, 3).await.0, 0);
-    // Kafka has hardly begun to write markers, and of ours the end of the transaction is not
-    // written: whoever starts does it all again.
+    // Kafka has barely begun to write markers, and Fencepost has not persisted `CompleteCommit`, so
+    // both redo the commit at startup.
     target.kill_and_restart();
     client = connect(&target, "t47").await;
     await_state(&mut client, "t47", "CompleteCommit").await;
@@ -194,13 +197,13 @@ async fn t47_what_was_decided_before_a_kill_reaches_every_partition() {
         .unwrap();
     let ends = ops::list_offsets(&mut client, "t47", PARTITIONS, ops::LATEST);
     let ends = ends.await.unwrap();
-    // A second marker changes nothing; ours is not written twice.
+    // A duplicate marker is harmless, but Fencepost never writes one.
     let allowed = differs(DROPPED, vec![1, 2, 3], vec![2]);
     for (number, end) in ends.iter().enumerate() {
         assert!(allowed.contains(end), "partition {number} ends at {end}");
     }
     if ends[0] == 1 {
-        // Kafka, without the marker: its readers wait for ever.
+        // Kafka dropped the marker, so read_committed consumers are blocked forever.
         assert_eq!(latest(&mut client, "t47", 1).await, 0);
         return;
     }

@@ -1,6 +1,6 @@
-//! What clients hear while markers are held by the fault that our gateway offers: states that last
-//! a moment otherwise. Kafka has no such fault; what can be seen of it there is in
-//! `txn_apis/ending.rs`.
+//! Responses while the `hold-markers` fault prolongs the otherwise brief `PrepareCommit` and
+//! `PrepareAbort` states. Kafka has no such fault, so the EndTxn tests in `txn_apis` cover these
+//! states there with pipelined requests.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::txn_apis::{
     end_request, init_request, partitions_of,
 };
 
-/// Our gateway, which holds the markers of one transactional id until they are released.
+/// A Fencepost broker that holds the markers of one transactional ID until they are released.
 struct Held(Target);
 
 impl Held {
@@ -37,7 +37,7 @@ impl Held {
     }
 }
 
-/// Code, producer id and epoch of one EndTxn.
+/// Sends one EndTxn without retries, and returns its error code, producer ID and epoch.
 async fn end_once(
     client: &mut RawClient,
     id: &str,
@@ -66,7 +66,8 @@ async fn t22_an_abort_whose_markers_are_held_is_only_ever_an_abort() {
     assert_eq!(add(&mut client, "t22", session, &of, 3).await, [0]);
     let batch = P(session.0, session.1, 0, 1);
     assert_eq!(send(&mut client, "t22", "t22", batch, TV1).await, (0, 0));
-    // The repeat waits for the same decision, and the opposite is told to come again.
+    // A retry waits for the same decision and gets `COORDINATOR_NOT_AVAILABLE (15)`. The opposite
+    // decision gets `CONCURRENT_TRANSACTIONS (51)`.
     for _ in 0..2 {
         let late = end_once(&mut client, "t22", session, false, 3).await;
         assert_eq!(late, (15, -1, -1));
@@ -83,7 +84,7 @@ async fn t22_an_abort_whose_markers_are_held_is_only_ever_an_abort() {
         let ended = end_once(&mut client, "t22", session, commit, 3).await;
         assert_eq!(ended.0, code, "{commit}");
     }
-    // One marker, and it aborts.
+    // Exactly one marker was written, and it is an ABORT.
     let all = fetch(&mut client, &fetch_request("t22", &[(0, 0)])).await;
     assert_eq!(bases(&all), [0, 1]);
     let seen = fetch(&mut client, &committed("t22", 0)).await;
@@ -153,7 +154,7 @@ async fn t44_nothing_of_the_next_transaction_comes_before_the_markers_of_the_las
     held.release();
     assert_eq!(add(&mut client, "t44", session, &b, 3).await, [0]);
     let batch = P(session.0, session.1, 1, 1);
-    // Behind the marker of the transaction before.
+    // The batch follows the previous transaction's marker.
     assert_eq!(send(&mut client, "t44", "t44-b", batch, TV1).await, (0, 2));
     assert_eq!(latest(&mut client, "t44-b", 1).await, 2);
     assert_eq!(end(&mut client, "t44", session, false, 3).await.0, 0);
@@ -179,7 +180,7 @@ async fn a_decision_that_one_partition_holds_up_after_a_restart_says_so() {
     }
     let late = end_once(&mut client, "one", session, true, 3).await;
     assert_eq!(late.0, 15);
-    // The hold goes with the process.
+    // The fault does not survive the restart.
     held.0.gateway(|gateway, data| {
         gateway.process().kill().unwrap();
         std::fs::write(data.join("one-a/.topic-id.json"), "{").unwrap();

@@ -1,4 +1,4 @@
-//! Transactions in partitions: who may open one, what markers do, what readers see.
+//! Transactions on partitions: verification, markers, and visibility to consumers.
 
 mod crashes;
 mod held;
@@ -16,7 +16,7 @@ use kafka_protocol::messages::write_txn_markers_request::{
 use crate::kit::{P, produce_request};
 use crate::txn_apis::{self, Session};
 
-/// The version with which clients of the first dialect produce, and the first of the second.
+/// Produce versions for transaction protocol version 1 (TV1) and, from v12, version 2 (TV2).
 const TV1: i16 = 9;
 const TV2: i16 = 12;
 
@@ -27,7 +27,8 @@ fn batch(producer: P) -> Bytes {
     spec.build()
 }
 
-/// Code and base offset of a transactional batch for partition 0, once what passes has passed.
+/// Produces a transactional batch to partition 0, retrying on retriable errors. Returns the error
+/// code and base offset.
 async fn send(
     client: &mut RawClient,
     id: &str,
@@ -41,7 +42,7 @@ async fn send(
     (answer.error_code, answer.base_offset)
 }
 
-/// Ends a transaction of the first dialect, and awaits its markers.
+/// Ends a TV1 transaction, and waits for its markers.
 async fn finish(client: &mut RawClient, id: &str, session: Session, commit: bool) {
     let ended = txn_apis::end(client, id, session, commit, 3).await;
     assert_eq!(ended.0, 0, "{id}");
@@ -53,7 +54,7 @@ async fn finish(client: &mut RawClient, id: &str, session: Session, commit: bool
     txn_apis::await_state(client, id, state).await;
 }
 
-/// The code of an administrator's ABORT marker for partition 0.
+/// Sends an administrator's ABORT marker to partition 0, and returns the error code.
 async fn abort(
     client: &mut RawClient,
     topic: &str,

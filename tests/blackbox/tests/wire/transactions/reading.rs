@@ -14,7 +14,8 @@ use crate::txn_apis::{Session, add, begin, connect};
 
 const VERSION: i16 = 12;
 
-/// A new session of an id, with partition 0 of the topic of that name in its transaction.
+/// Starts a new session and adds partition 0 to its transaction. The topic is the part of `id`
+/// before any `/`.
 pub(super) async fn open(target: &Target, id: &str) -> (RawClient, Session) {
     let mut client = connect(target, id).await;
     let session = begin(&mut client, id).await;
@@ -39,7 +40,7 @@ pub(super) async fn fetch(client: &mut RawClient, request: &FetchRequest) -> Par
     answer
 }
 
-/// Base offsets of the batches of an answer.
+/// The base offsets of the fetched batches.
 pub(super) fn bases(answer: &PartitionData) -> Vec<i64> {
     let (bytes, mut rest) = (records(answer), 0);
     let mut bases = Vec::new();
@@ -51,7 +52,7 @@ pub(super) fn bases(answer: &PartitionData) -> Vec<i64> {
     bases
 }
 
-/// Producer and first offset of the aborted transactions that an answer lists.
+/// The producer ID and first offset of each aborted transaction in the response.
 pub(super) fn aborted(answer: &PartitionData) -> Option<Vec<(i64, i64)>> {
     let listed = answer.aborted_transactions.as_ref()?;
     let mut listed: Vec<_> = listed
@@ -96,14 +97,14 @@ async fn r01_r06_an_open_transaction_holds_committed_readers() {
     let seen = fetch(&mut client, &fetch_request("r01", &[(0, 0)])).await;
     assert_eq!((seen.high_watermark, seen.last_stable_offset), (10, 5));
     assert_eq!((bases(&seen), aborted(&seen)), (vec![0, 5, 6], None));
-    // At the last stable offset there is nothing to be read, and no error.
+    // A fetch past the last stable offset returns no records and no error.
     let seen = fetch(&mut client, &committed("r01", 7)).await;
     assert_eq!((bases(&seen), aborted(&seen)), (vec![], Some(vec![])));
     assert_eq!(latest(&mut client, "r01", 1).await, 5);
     assert_eq!(latest(&mut client, "r01", 0).await, 10);
     finish(&mut client, "r01", (pid, epoch), true).await;
     assert_eq!(latest(&mut client, "r01", 1).await, 11);
-    // R22: the marker is a batch, and readers get past it.
+    // The marker is returned as a batch, so consumers can advance past it.
     let seen = fetch(&mut client, &committed("r01", 10)).await;
     assert_eq!(bases(&seen), [10]);
 }
@@ -155,7 +156,7 @@ async fn transactions_that_overlap_are_told_apart() {
     assert_eq!(put(&mut two, "overlap/b", b, 0).await, (0, 1));
     assert_eq!(put(&mut one, "overlap/a", a, 1).await, (0, 2));
     finish(&mut two, "overlap/b", b, false).await;
-    // What is decided stays behind what is open before it.
+    // An earlier open transaction holds the last stable offset below the completed one.
     let seen = fetch(&mut one, &committed("overlap", 0)).await;
     assert_eq!((seen.high_watermark, seen.last_stable_offset), (4, 0));
     finish(&mut one, "overlap/a", a, true).await;
@@ -189,7 +190,8 @@ async fn r12_a_marker_wakes_who_waits_at_the_last_stable_offset() {
     assert_eq!(bases(answer)[0], 0);
 }
 
-/// What lies behind an open transaction counts when it can be read, whenever it was written.
+/// Records count once they become readable, whether they were written before or after the fetch
+/// arrived.
 #[tokio::test]
 async fn r12_what_a_marker_shows_counts_for_the_least_bytes() {
     let target = Target::shared();

@@ -158,7 +158,7 @@ async fn reuse_is_recognized_after_restarts_and_deletion_even_without_verificati
     let mut request = produce_request(id, &[(0, Some(reusing))]);
     request.transactional_id = Some(id_of(id));
     let response = &txn_apis::produce(&mut producer.client, &request, TV1).await[0];
-    // With the real log start, Java and franz-go would go on without an abort.
+    // With the real log start offset, Java and franz-go would continue without an abort.
     assert_eq!((response.error_code, response.log_start_offset), (59, 0));
     assert_eq!(end_of(&mut producer.client, id).await, 6);
     target.log_is_clean(&[]);

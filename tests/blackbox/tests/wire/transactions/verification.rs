@@ -56,7 +56,8 @@ async fn a_first_batch_is_verified() {
         send(&mut client, "verified-first", "verified-first", first, TV1).await,
         (0, 0)
     );
-    // It goes on; its repetition is answered for; what is outside of it is refused (T35).
+    // The next batch is appended, a retry is deduplicated, and a non-transactional batch is
+    // rejected.
     let next = P(pid, epoch, 2, 1);
     assert_eq!(
         send(&mut client, "verified-first", "verified-first", next, TV1).await,
@@ -87,14 +88,14 @@ async fn partitions_of_one_request_are_judged_one_by_one() {
         .map(|p| (p, Some(batch(P(pid, epoch, 0, 1)))))
         .collect();
     let mut request = produce_request("apart", &data);
-    // T34.
+    // Without a transactional ID, each batch gets `TRANSACTIONAL_ID_AUTHORIZATION_FAILED (53)`.
     assert_eq!(
         codes(&client.call(&request, TV1).await.unwrap()),
         [53, 53, 53]
     );
     request.transactional_id = Some(id_of("apart"));
     let mut judged = txn_apis::produce(&mut client, &request, TV1).await;
-    // Kafka answers in an order of its own.
+    // Kafka may return the partitions in any order.
     judged.sort_by_key(|one| one.index);
     let judged: Vec<i16> = judged.iter().map(|one| one.error_code).collect();
     assert_eq!(judged, [0, 0, 48]);
@@ -128,7 +129,7 @@ async fn a_new_topic_of_an_old_name_is_not_in_the_transaction() {
         sent,
         differs("recreated-in-a-transaction", (0, 0), (48, -1))
     );
-    // It can be added; of what Kafka has already this is the repetition.
+    // The new topic can be added. Kafka has already stored the batch, and treats this as a retry.
     assert_eq!(add(&mut client, "renewed", (pid, epoch), &of, 1).await, [0]);
     let sent = send(&mut client, "renewed", "renewed", first, TV1).await;
     assert_eq!(sent, (0, 0));
@@ -167,7 +168,7 @@ async fn t50_a_batch_of_the_second_dialect_adds_its_partition() {
     target.with_topic("t50", 1).await;
     let mut client = connect(&target, "t50").await;
     let (pid, epoch) = begin(&mut client, "t50").await;
-    // An unknown producer begins at 0.
+    // An unknown producer must start at sequence 0.
     assert_eq!(
         send(&mut client, "t50", "t50", P(pid, epoch, 3, 1), TV2)
             .await
@@ -180,7 +181,8 @@ async fn t50_a_batch_of_the_second_dialect_adds_its_partition() {
     );
     let (code, same, next) = end(&mut client, "t50", (pid, epoch), true, 5).await;
     assert_eq!((code, same, next), (0, pid, epoch + 1));
-    // The marker carries the next epoch: sequences begin anew. Until it is there the answer is 51.
+    // The marker carries the next epoch, so sequences restart at 0. Until it is written, Produce
+    // gets `CONCURRENT_TRANSACTIONS (51)`.
     assert_eq!(
         send(&mut client, "t50", "t50", P(pid, next, 0, 1), TV2).await,
         (0, 3)
@@ -224,7 +226,7 @@ async fn first_batches_do_not_overtake_each_other() {
             let (_, answer) = client.receive::<ProduceRequest>(TV2).await.unwrap();
             let answer = &answers(&answer)[0];
             if sequence != taken {
-                // One before it comes again, and so does this one.
+                // An earlier batch must be retried, so this one must be too.
                 assert!([19, 45, 51].contains(&answer.error_code), "{answer:?}");
             } else if !BATCH_PASSES.contains(&answer.error_code) {
                 let sent = (answer.error_code, answer.base_offset);
@@ -262,7 +264,7 @@ async fn t32_an_older_session_appends_nowhere() {
             assert_eq!(zombie.0, 47, "{topic} v{version}");
         }
     }
-    // Whoever has its number, also outside of transactions.
+    // The fence applies to the producer ID, so it also rejects non-transactional batches.
     let zombie = produce(&mut client, "untouched", P(pid, old, 0, 1).batch()).await;
     let ours = differs("fence-without-a-transaction", 0, 47);
     assert_eq!(zombie.0, ours);
@@ -278,7 +280,7 @@ async fn t40_markers_of_a_coordinator_that_was_replaced() {
     assert_eq!(abort(&mut client, "t40", (pid, 1), 9).await, 47);
     assert_eq!(abort(&mut client, "t40", (pid, 3), 9).await, 0);
     assert_eq!(end_of(&mut client, "t40").await, 2);
-    // Nothing but markers was seen at this epoch.
+    // The partition knows the current epoch only from markers.
     assert_eq!(
         produce(&mut client, "t40", P(pid, 2, 0, 1).batch()).await.0,
         47

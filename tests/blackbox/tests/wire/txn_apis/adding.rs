@@ -21,7 +21,7 @@ async fn t13_to_t17_partitions_of_a_transaction() {
     begin(&mut client, "adding").await;
     let (pid, epoch) = begin(&mut client, "adding").await;
     assert_eq!(epoch, 1);
-    // A partition that is not there: the others are not attempted.
+    // If one partition is unknown, the others get `OPERATION_NOT_ATTEMPTED (55)`.
     let some = [("adding", &[0, 7][..]), ("adding-none", &[0][..])];
     for version in 0..=3 {
         let codes = add(&mut client, "adding", (pid, 1), &some, version).await;
@@ -35,7 +35,7 @@ async fn t13_to_t17_partitions_of_a_transaction() {
     assert_eq!(open.transaction_state.as_str(), "Ongoing");
     assert!(open.transaction_start_time_ms > 0);
     assert_eq!(partitions_of(&open), [("adding".to_owned(), vec![0])]);
-    // The same again, and one more: it began when it began.
+    // Adding the same partition again, or another one, keeps the start time.
     for (partitions, version) in [(&[0][..], 3), (&[0, 1][..], 1)] {
         let of = [("adding", partitions)];
         let codes = add(&mut client, "adding", (pid, 1), &of, version).await;
@@ -88,7 +88,8 @@ async fn groups_of_a_transaction() {
     );
 }
 
-/// Codes of partition 0 and 1 of a topic, as one broker asks another.
+/// Sends the inter-broker form of AddPartitionsToTxn (v4+) for partitions 0 and 1, and returns
+/// their error codes.
 async fn between_brokers(
     client: &mut RawClient,
     (id, topic): (&str, &str),
@@ -148,7 +149,7 @@ async fn brokers_verify_and_add() {
 
 #[tokio::test]
 async fn a_transaction_has_a_thousand_groups_at_most() {
-    // In memory: each addition would be synced.
+    // Use the memory store, because each addition would otherwise be synced.
     let target = Target::start(&[("store", "memory:")]);
     let mut client = connect(&target, "many-groups").await;
     let session = begin(&mut client, "many-groups").await;

@@ -1,4 +1,4 @@
-//! EndTxn, in both dialects.
+//! EndTxn in transaction protocol versions 1 (TV1) and 2 (TV2).
 
 use blackbox::raw::RawClient;
 use kafka_protocol::messages::EndTxnRequest;
@@ -25,7 +25,7 @@ async fn t19_nothing_is_open() {
         assert_eq!(stale.0, if version < 2 { 47 } else { 90 }, "v{version}");
         assert_eq!(end(&mut client, "", (pid, 0), true, version).await.0, 42);
     }
-    // Without `end`, which retries on 51.
+    // Bypass `end`, which retries on `CONCURRENT_TRANSACTIONS (51)`.
     let early = end_request("t19", (pid, 0), true);
     for code in [differs("commit-of-nothing", 48, 51), 48] {
         assert_eq!(client.call(&early, 5).await.unwrap().error_code, code);
@@ -62,7 +62,7 @@ async fn t20_to_t22_the_epoch_stays_in_the_first_dialect() {
             assert_eq!(shown, session);
             assert_eq!(complete.transaction_start_time_ms, start);
             assert_eq!(complete.topics.len(), 0);
-            // A repeat, and the opposite.
+            // A retry succeeds, and the opposite decision is rejected.
             let answer = end(&mut client, "t20", session, commit, version).await;
             assert_eq!(answer.0, 0, "v{version}");
             let answer = end(&mut client, "t20", session, !commit, version).await;
@@ -87,7 +87,7 @@ async fn t23_to_t26_the_epoch_grows_in_the_second_dialect() {
     );
     let complete = await_state(&mut client, "t23", "CompleteCommit").await;
     assert_eq!((complete.producer_id.0, complete.producer_epoch), (pid, 2));
-    // Repeats of the session before, and what the present one can't do.
+    // Only a retry of the commit with the previous epoch succeeds.
     for (epoch, commit, answer) in [
         (1, true, (0, pid, 2)),
         (1, false, (48, -1, -1)),
@@ -97,7 +97,7 @@ async fn t23_to_t26_the_epoch_grows_in_the_second_dialect() {
         let got = end(&mut client, "t23", (pid, epoch), commit, 5).await;
         assert_eq!(got, answer, "epoch {epoch}, commit {commit}");
     }
-    // An abort of nothing is a transaction of its own.
+    // An abort with no open transaction succeeds and bumps the epoch.
     assert_eq!(
         end(&mut client, "t23", (pid, 2), false, 5).await,
         (0, pid, 3)
@@ -113,7 +113,7 @@ async fn t23_to_t26_the_epoch_grows_in_the_second_dialect() {
         let got = end(&mut client, "t23", (pid, epoch), commit, 5).await;
         assert_eq!(got, answer, "epoch {epoch}, commit {commit}");
     }
-    // Of a session that began a transaction since, too.
+    // Once the next transaction has begun, the previous epoch is fenced.
     assert_eq!(add(&mut client, "t23", (pid, 4), &of, 3).await, [0]);
     for commit in [true, false] {
         let got = end(&mut client, "t23", (pid, 3), commit, 5).await;
@@ -141,7 +141,7 @@ async fn the_second_dialect_behind_a_decision_of_the_first() {
     }
     assert_eq!(end(&mut client, "behind", (pid, 1), true, 3).await.0, 0);
     await_state(&mut client, "behind", "CompleteCommit").await;
-    // Epoch 0 was another session.
+    // Epoch 0 belonged to another session.
     let others = differs("epochs-of-others", (0, pid, 1), (90, -1, -1));
     for (epoch, commit, answer) in [
         (0, true, others),
@@ -155,7 +155,7 @@ async fn the_second_dialect_behind_a_decision_of_the_first() {
         assert_eq!(got, answer, "epoch {epoch}, commit {commit}");
     }
     await_state(&mut client, "behind", "CompleteAbort").await;
-    // The session raised its epoch itself, and aborts without raising it.
+    // The session has bumped its own epoch with TV2, and now aborts with TV1, which keeps it.
     assert_eq!(add(&mut client, "behind", (pid, 2), &of, 3).await, [0]);
     assert_eq!(end(&mut client, "behind", (pid, 2), false, 3).await.0, 0);
     await_state(&mut client, "behind", "CompleteAbort").await;
@@ -170,7 +170,7 @@ async fn the_second_dialect_behind_a_decision_of_the_first() {
     }
 }
 
-/// Codes of requests that are sent before the first is answered.
+/// Sends all requests before reading any response, and returns the error codes.
 async fn pipelined(client: &mut RawClient, requests: &[EndTxnRequest], version: i16) -> Vec<i16> {
     for request in requests {
         client.send(request, version).await.unwrap();
@@ -183,14 +183,14 @@ async fn pipelined(client: &mut RawClient, requests: &[EndTxnRequest], version: 
     codes
 }
 
-/// Of a decision, its repeat and the opposite, which came one behind the other: the opposite is
-/// never done. Where markers take long to write, it is for the client to ask again (15).
+/// Checks the codes of a pipelined decision, its retry and the opposite decision. The opposite
+/// never succeeds. Slow marker writes yield the retriable `COORDINATOR_NOT_AVAILABLE (15)`.
 fn one_is_done(codes: &[i16]) {
     assert!([0, 15].contains(&codes[0]), "{codes:?}");
-    // Kafka has the client come again until the markers are written; when they are, it is 0 too.
+    // Kafka returns `CONCURRENT_TRANSACTIONS (51)` until the markers are written, and then 0.
     let allowed = differs("end-waits", vec![0, 51], vec![0, 15]);
     assert!(allowed.contains(&codes[1]), "{codes:?}");
-    // 48 if the markers are written by then.
+    // `INVALID_TXN_STATE (48)` if the markers are written by then.
     assert!([48, 51].contains(&codes[2]), "{codes:?}");
 }
 

@@ -1,15 +1,15 @@
-//! The end of the epochs. A session comes there after 32766 others: the file of its slot is made to
-//! say so, hence on our gateway only.
+//! Producer epoch exhaustion. Reaching the last epoch takes 32766 sessions, so these tests edit the
+//! slot's file instead, and run on Fencepost only.
 
 use super::{add, await_state, begin, connect, describe, end, init};
 use crate::kit::{Target, skipped_on_kafka, txn_version};
 
-/// A gateway whose transactional id is at epoch 32766, and its producer id.
+/// Starts a broker on which `id` is at epoch 32766. Returns it and the producer ID.
 async fn at_the_end(id: &str) -> (Target, i64) {
     at_the_end_of(id, txn_version()).await
 }
 
-/// The same at a version of transactions.
+/// Like `at_the_end`, with the given `transaction.version`.
 async fn at_the_end_of(id: &str, version: u8) -> (Target, i64) {
     let target = Target::start(&[("transaction.version", &version.to_string())]);
     target.with_topic("exhausted", 1).await;
@@ -28,7 +28,7 @@ async fn at_the_end_of(id: &str, version: u8) -> (Target, i64) {
                 format!("\"pid\":{pid},\"epoch\":32766"),
             );
             if text.contains(&from) && !path.to_string_lossy().contains(".prev.") {
-                // Without the checksum behind its content.
+                // Trimming removes the checksum, which is stored as trailing whitespace.
                 std::fs::write(&path, text.trim_end().replace(&from, &to)).unwrap();
                 patched += 1;
             }
@@ -58,7 +58,7 @@ async fn t10_a_session_beyond_the_last_epoch_gets_another_producer_id() {
     let (code, next, epoch) = init(&mut client, "t10", (pid, 32766), 4).await;
     assert_eq!((code, epoch), (0, 0));
     assert!(next != pid);
-    // Its answer was lost.
+    // A retry after a lost response gets the same result.
     let again = init(&mut client, "t10", (pid, 32766), 4).await;
     assert_eq!(again, (0, next, 0));
     assert_eq!(init(&mut client, "t10", (-1, -1), 4).await, (0, next, 1));
@@ -74,7 +74,8 @@ async fn a_fence_at_the_last_epoch_takes_what_nobody_is_given() {
         let mut client = connect(&target, "fenced").await;
         let of = [("exhausted", &[0][..])];
         assert_eq!(add(&mut client, "fenced", (pid, 32766), &of, 3).await, [0]);
-        // The abort has epoch 32767; where transactions raise epochs it brings a producer id.
+        // The abort uses epoch 32767, which no producer is given. With `transaction.version` 2, the
+        // abort itself allocates the new producer ID.
         let (code, next, epoch) = init(&mut client, "fenced", (-1, -1), 4).await;
         assert_eq!((code, epoch), (0, first), "transaction.version {version}");
         assert!(next != pid);

@@ -1,4 +1,4 @@
-//! `transaction.version`: advertised, finalized, kept.
+//! Advertising, updating and persisting the `transaction.version` and `group.version` features.
 
 use blackbox::raw::RawClient;
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
@@ -11,7 +11,7 @@ const UPGRADE: i8 = 1;
 const SAFE_DOWNGRADE: i8 = 2;
 const UNSAFE_DOWNGRADE: i8 = 3;
 
-/// Level (0 if it is not finalized) and epoch.
+/// Returns the finalized level (0 if there is none) and the features epoch.
 async fn finalized(client: &mut RawClient) -> (i16, i64) {
     let request = ApiVersionsRequest::default()
         .with_client_software_name(text("wire"))
@@ -27,7 +27,7 @@ async fn finalized(client: &mut RawClient) -> (i16, i64) {
     (level, answer.finalized_features_epoch)
 }
 
-/// Awaits a level: Kafka's broker hears of it from its controller.
+/// Waits for a level and returns the epoch. A Kafka broker learns of it asynchronously.
 async fn await_level(client: &mut RawClient, level: i16) -> i64 {
     let mut pace = tokio::time::interval(std::time::Duration::from_millis(50));
     for _ in 0..1200 {
@@ -40,7 +40,7 @@ async fn await_level(client: &mut RawClient, level: i16) -> i64 {
     panic!("{NAME} does not come to {level}");
 }
 
-/// The code of an UpdateFeatures.
+/// Sends UpdateFeatures and returns its error code.
 async fn update(client: &mut RawClient, level: i16, kind: i8, v: i16, dry: bool) -> i16 {
     let mut update = FeatureUpdateKey::default()
         .with_feature(text(NAME))
@@ -107,7 +107,7 @@ async fn a_level_is_changed_and_kept() {
     assert!(again >= epoch);
 }
 
-/// Here it is the only level: groups are those of the classic protocol.
+/// At level 0, groups use only the classic protocol.
 #[tokio::test]
 async fn the_level_of_groups_can_be_lowered_to_0() {
     let target = Target::start(&[]);

@@ -9,7 +9,7 @@ use kafka_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse
 use super::{add, begin, connect, describe, partitions_of};
 use crate::kit::{Target, skipped_on_kafka, text};
 
-/// A producer id that no broker comes to hand out.
+/// A producer ID that no broker will ever allocate.
 const NOBODY: i64 = i64::MAX - 1;
 
 #[tokio::test]
@@ -42,7 +42,7 @@ async fn an_open_transaction_is_described() {
     assert_eq!((open.producer_id.0, open.producer_epoch), (pid, epoch));
     assert_eq!(open.transaction_timeout_ms, 900_000);
     let began = open.transaction_start_time_ms;
-    // Clocks may be set meanwhile.
+    // Allow for clock adjustments.
     let around = before - 60_000..=crate::kit::now_ms() + 60_000;
     assert!(around.contains(&began), "{began}");
     assert_eq!(partitions_of(&open), [("described".to_owned(), vec![0, 2])]);
@@ -56,7 +56,7 @@ async fn list(
     client.call(request, v).await.unwrap()
 }
 
-/// States by id, of ids that begin with `of`.
+/// The state of each listed transactional ID that starts with the prefix.
 fn listed(answer: &ListTransactionsResponse, of: &str) -> BTreeMap<String, String> {
     assert_eq!(answer.error_code, 0);
     let states = answer.transaction_states.iter();
@@ -103,7 +103,7 @@ async fn t64_ids_are_listed_by_filters() {
         assert_eq!(listed(&by_id, ""), expect(&both[1..]), "v{version}");
         assert_eq!(by_id.transaction_states[0].producer_id.0, open.0);
     }
-    // An id that never began anything is as old as time.
+    // An ID that never began a transaction has start time -1, so it matches the duration filter.
     for version in 1..=2 {
         let request = ListTransactionsRequest::default().with_duration_filter(3_600_000);
         let old = list(&mut client, &request, version).await;

@@ -1,4 +1,4 @@
-//! WriteTxnMarkers, as an administrator aborts a transaction that hangs.
+//! WriteTxnMarkers, which administrators use to abort hanging transactions.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
@@ -14,7 +14,7 @@ use tokio::net::TcpSocket;
 use super::{Session, add, await_state, begin, connect, describe, end};
 use crate::kit::{P, Target, differs, on_kafka, produce_request, skipped_on_kafka};
 
-/// Codes of partitions of one topic.
+/// Sends ABORT markers to partitions of one topic, and returns their error codes.
 pub(crate) async fn abort(
     client: &mut RawClient,
     session: Session,
@@ -24,7 +24,7 @@ pub(crate) async fn abort(
     abort_by(client, session, topic, partitions, 0).await
 }
 
-/// The same with the epoch of a coordinator.
+/// Like `abort`, with the given coordinator epoch.
 async fn abort_by(
     client: &mut RawClient,
     session: Session,
@@ -98,7 +98,7 @@ async fn markers_from_the_brokers_host_where_it_has_another_address_than_loopbac
     let target = Target::start(&[("listeners", &listeners)]);
     let mut client = target.with_topic("markers-here", 1).await;
     assert_eq!(abort(&mut client, (7, 0), "markers-here", &[0]).await, [0]);
-    // By the command that the admin port names, over the address that Metadata tells.
+    // Run the command that the admin API suggests. It uses the address advertised in Metadata.
     let mut client = connect(&target, "markers-here").await;
     let (pid, epoch) = begin(&mut client, "markers-here").await;
     let of = [("markers-here", &[0][..])];
@@ -118,8 +118,8 @@ async fn markers_from_the_brokers_host_where_it_has_another_address_than_loopbac
     assert_eq!(client.call(&commit, 3).await.unwrap().error_code, 90);
 }
 
-/// A WriteTxnMarkers of version 2 in bytes: a marker of a coordinator that raises the epoch with
-/// every transaction. No schema that we have knows it.
+/// Encodes a WriteTxnMarkers v2 request with transaction version 2, in which every marker bumps the
+/// epoch. It is built from raw bytes because our schemas lack v2.
 fn marker_of_the_second_dialect(topic: &str, session: Session, commit: bool) -> Vec<u8> {
     let mut body = vec![0, 27, 0, 2, 0, 0, 0, 41];
     // No client id, no tags; one marker.
@@ -132,7 +132,7 @@ fn marker_of_the_second_dialect(topic: &str, session: Session, commit: bool) -> 
     body.push(u8::try_from(topic.len() + 1).unwrap());
     body.extend(topic.as_bytes());
     body.extend([2, 0, 0, 0, 0, 0]);
-    // Coordinator epoch 0, the version of the transaction, and no tags anywhere.
+    // Coordinator epoch 0, transaction version 2, and no tagged fields.
     body.extend([0, 0, 0, 0, 2, 0, 0]);
     body
 }
@@ -177,7 +177,7 @@ async fn t43_a_marker_of_a_producer_that_nobody_knows() {
     let mut client = target.with_topic("t43", 1).await;
     assert_eq!(abort(&mut client, (7, 3), "t43", &[0]).await, [0]);
     assert_eq!(crate::kit::end_of(&mut client, "t43").await, 1);
-    // Its epoch is known now.
+    // The marker recorded epoch 3, so epoch 2 is fenced.
     assert_eq!(abort(&mut client, (7, 2), "t43", &[0]).await, [47]);
     assert_eq!(crate::kit::end_of(&mut client, "t43").await, 1);
 }
@@ -199,7 +199,8 @@ async fn t40_a_coordinator_epoch_that_an_administrator_made_up_stops_no_transact
     let end_before = crate::kit::end_of(&mut client, "made-up").await;
     assert_eq!(end_before, 1);
     if on_kafka() {
-        // There the transaction would hang until somebody makes up a higher one.
+        // On Kafka, the transaction would hang until a marker with a high enough coordinator epoch
+        // arrives.
         return;
     }
     let of = [("made-up", &[0][..])];
@@ -207,7 +208,7 @@ async fn t40_a_coordinator_epoch_that_an_administrator_made_up_stops_no_transact
     assert_eq!(produce(&mut client, "made-up", "made-up", session).await, 0);
     assert_eq!(end(&mut client, "made-up", session, true, 3).await.0, 0);
     assert_eq!(stable_end(&mut client, "made-up").await, 3);
-    // The next one too.
+    // The next transaction can begin too.
     assert_eq!(add(&mut client, "made-up", session, &of, 3).await, [0]);
 }
 
@@ -224,7 +225,7 @@ async fn an_end_that_a_partition_refuses_is_left_to_who_writes_there() {
     let of = [("refused-end", &[0, 1][..])];
     let added = add(&mut client, "refused-end", (pid, 0), &of, 3).await;
     assert_eq!(added, [0, 0]);
-    // An epoch that nobody was given: without verification it is taken, into what is open.
+    // Epoch 1 was never assigned. Without verification, its batch joins the open transaction.
     for epoch in [0, 1] {
         let code = produce(&mut client, "refused-end", "refused-end", (pid, epoch)).await;
         assert_eq!(code, 0);
@@ -232,7 +233,7 @@ async fn an_end_that_a_partition_refuses_is_left_to_who_writes_there() {
     let ended = end(&mut client, "refused-end", (pid, 0), true, 3).await;
     assert_eq!(ended.0, 0);
     await_state(&mut client, "refused-end", "CompleteCommit").await;
-    // Its coordinator goes on; what is open there hangs, and can be ended.
+    // The coordinator continues. The transaction hangs on partition 0 until it is aborted there.
     let other = [("refused-end", &[1][..])];
     let added = add(&mut client, "refused-end", (pid, 0), &other, 3).await;
     assert_eq!(added, [0]);
@@ -243,7 +244,7 @@ async fn an_end_that_a_partition_refuses_is_left_to_who_writes_there() {
     target.log_is_clean(&["partition rejected a transaction marker"]);
 }
 
-/// The code of a transactional batch of version 9, for partition 0.
+/// Sends a transactional batch to partition 0 with Produce v9, and returns the error code.
 async fn produce(client: &mut RawClient, id: &str, topic: &str, (pid, epoch): Session) -> i16 {
     let mut spec = P(pid, epoch, 0, 1).spec();
     spec.attributes = 0x10;

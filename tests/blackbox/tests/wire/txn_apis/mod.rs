@@ -1,4 +1,4 @@
-//! Transactional ids on the wire: the vectors of the coordinator, and what can be seen of them.
+//! Wire tests of the transaction coordinator's APIs, and request helpers that other tests share.
 
 mod adding;
 mod ending;
@@ -26,10 +26,11 @@ use kafka_protocol::messages::{
 use crate::groups::group_id;
 use crate::kit::{Target, answers, text};
 
-/// What passes by itself: a coordinator that is not ready or whose disk is slow, a transaction that
-/// is not finished.
+/// Retriable coordinator errors: `COORDINATOR_LOAD_IN_PROGRESS (14)`, `COORDINATOR_NOT_AVAILABLE
+/// (15)`, `NOT_COORDINATOR (16)` and `CONCURRENT_TRANSACTIONS (51)`.
 const PASSES: [i16; 4] = [14, 15, 16, 51];
-/// The same of a transactional batch, whose coordinator is asked by its partition.
+/// Retriable errors of a transactional Produce, which the leader verifies with the coordinator:
+/// `NOT_ENOUGH_REPLICAS (19)` and `CONCURRENT_TRANSACTIONS (51)`.
 pub(crate) const BATCH_PASSES: [i16; 2] = [19, 51];
 
 /// A producer id and epoch.
@@ -39,8 +40,8 @@ pub(crate) fn id_of(id: &str) -> TransactionalId {
     TransactionalId(text(id))
 }
 
-/// A connection, once the transactional id has a coordinator: Kafka makes the topic behind it when
-/// it is first asked.
+/// Connects and waits until `id` has a coordinator. Kafka creates `__transaction_state` on the
+/// first FindCoordinator.
 pub(crate) async fn connect(target: &Target, id: &str) -> RawClient {
     let mut client = target.connect().await;
     let mut pace = tokio::time::interval(Duration::from_millis(100));
@@ -57,8 +58,8 @@ pub(crate) async fn connect(target: &Target, id: &str) -> RawClient {
     panic!("no coordinator for {id}");
 }
 
-/// An InitProducerId. Its transactions stay open for as long as brokers allow: slow tests must not
-/// find them aborted.
+/// An InitProducerId request with the maximum transaction timeout, so that the transactions of slow
+/// tests do not time out.
 pub(crate) fn init_request(id: &str, claim: Session) -> InitProducerIdRequest {
     InitProducerIdRequest::default()
         .with_transactional_id(Some(id_of(id)))
@@ -67,7 +68,7 @@ pub(crate) fn init_request(id: &str, claim: Session) -> InitProducerIdRequest {
         .with_producer_epoch(claim.1)
 }
 
-/// Code, producer id and epoch of an InitProducerId, once what passes has passed.
+/// Sends InitProducerId with retries. Returns the error code, producer ID and epoch.
 async fn init(client: &mut RawClient, id: &str, claim: Session, v: i16) -> (i16, i64, i16) {
     init_by(client, &init_request(id, claim), v).await
 }
@@ -90,7 +91,7 @@ pub(crate) async fn init_by(
     panic!("InitProducerId still answers {code}");
 }
 
-/// A new session of an id, which claims nothing.
+/// Starts a new session: sends InitProducerId without a current producer ID or epoch.
 pub(crate) async fn begin(client: &mut RawClient, id: &str) -> Session {
     let (code, pid, epoch) = init(client, id, (-1, -1), 4).await;
     assert_eq!(code, 0, "{id}");
@@ -107,7 +108,7 @@ fn topics(of: &[(&str, &[i32])]) -> Vec<AddPartitionsToTxnTopic> {
     topics.collect()
 }
 
-/// Codes of an AddPartitionsToTxn up to v3 by topic and partition, in the order of names.
+/// Sends one AddPartitionsToTxn (up to v3). Returns the error codes, sorted by topic and partition.
 pub(crate) async fn add_once(
     client: &mut RawClient,
     id: &str,
@@ -132,7 +133,7 @@ pub(crate) async fn add_once(
     partitions.map(|p| p.partition_error_code).collect()
 }
 
-/// The same once what passes has passed.
+/// Like `add_once`, but retries on retriable errors.
 pub(crate) async fn add(
     client: &mut RawClient,
     id: &str,
@@ -151,8 +152,8 @@ pub(crate) async fn add(
     panic!("AddPartitionsToTxn still asks for a retry");
 }
 
-/// Answers to the batches of a transaction, once what passes has passed. What was taken before is
-/// a repeat then, and answered for.
+/// Sends a transactional Produce with retries, and returns the partition responses. A retry is
+/// safe, because the broker deduplicates batches that it has already appended.
 pub(crate) async fn produce(
     client: &mut RawClient,
     request: &ProduceRequest,
@@ -170,7 +171,7 @@ pub(crate) async fn produce(
     panic!("Produce still asks for a retry");
 }
 
-/// Code of an AddOffsetsToTxn, once what passes has passed.
+/// Like `add_group_once`, but retries on retriable errors.
 pub(crate) async fn add_group(
     client: &mut RawClient,
     id: &str,
@@ -189,7 +190,7 @@ pub(crate) async fn add_group(
     panic!("AddOffsetsToTxn still asks for a retry");
 }
 
-/// Code of an AddOffsetsToTxn.
+/// Sends one AddOffsetsToTxn, and returns the error code.
 pub(crate) async fn add_group_once(
     client: &mut RawClient,
     id: &str,
@@ -213,7 +214,7 @@ pub(crate) fn end_request(id: &str, session: Session, commit: bool) -> EndTxnReq
         .with_committed(commit)
 }
 
-/// Code, producer id and epoch of an EndTxn, once what passes has passed.
+/// Sends EndTxn with retries. Returns the error code, producer ID and epoch.
 pub(crate) async fn end(
     client: &mut RawClient,
     id: &str,
@@ -237,7 +238,7 @@ pub(crate) async fn end(
     panic!("EndTxn still asks for a retry");
 }
 
-/// What DescribeTransactions says of an id.
+/// Sends DescribeTransactions for one ID.
 pub(crate) async fn describe(client: &mut RawClient, id: &str) -> TransactionState {
     let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![id_of(id)]);
     let mut answer = client.call(&request, 0).await.unwrap();
@@ -245,7 +246,7 @@ pub(crate) async fn describe(client: &mut RawClient, id: &str) -> TransactionSta
     answer.transaction_states.remove(0)
 }
 
-/// Awaits that an id is in a state: Kafka finishes transactions behind its answers.
+/// Waits until `id` is in `state`. Kafka completes a transaction after it responds to EndTxn.
 pub(crate) async fn await_state(client: &mut RawClient, id: &str, state: &str) -> TransactionState {
     let mut pace = tokio::time::interval(Duration::from_millis(50));
     let mut last = String::new();
@@ -260,7 +261,7 @@ pub(crate) async fn await_state(client: &mut RawClient, id: &str, state: &str) -
     panic!("{id} does not come to {state}: {last}");
 }
 
-/// Topics with partitions of a description, in the order of names.
+/// The topics and partitions of a described transaction, sorted.
 pub(crate) fn partitions_of(described: &TransactionState) -> Vec<(String, Vec<i32>)> {
     let topics = described.topics.iter();
     let mut topics: Vec<_> = topics

@@ -21,25 +21,25 @@ async fn t01_to_t08_sessions_of_an_id() {
         described.topics.len(),
     );
     assert_eq!(shown, (pid, 0, 900_000, -1, 0));
-    // Nothing is claimed: the next epoch, in every version.
+    // Without a current producer ID and epoch, every version bumps the epoch.
     for (version, epoch) in (0..=5).zip(1..) {
         let none = (-1, -1);
         let answer = init(&mut client, "sessions", none, version).await;
         assert_eq!(answer, (0, pid, epoch), "v{version}");
     }
-    // The session goes on, and its answer was lost.
+    // The producer bumps its own epoch, and a retry after a lost response gets the same result.
     for _ in 0..2 {
         let answer = init(&mut client, "sessions", (pid, 6), 4).await;
         assert_eq!(answer, (0, pid, 7));
     }
-    // Another session has taken over; another producer; an epoch that never was.
+    // A stale epoch, another producer ID and a future epoch are all fenced.
     for claim in [(pid, 3), (pid + 1, 7), (pid, 8)] {
         let answer = init(&mut client, "sessions", claim, 4).await;
         assert_eq!(answer, (90, -1, -1), "{claim:?}");
         let answer = init(&mut client, "sessions", claim, 3).await;
         assert_eq!(answer, (47, -1, -1), "{claim:?}");
     }
-    // Whatever is claimed of an id that nobody knows.
+    // For an unknown transactional ID, the request's producer ID and epoch are ignored.
     let (code, fresh, epoch) = init(&mut client, "sessions-new", (99, 3), 4).await;
     assert_eq!((code, epoch), (0, 0));
     assert!(![99, pid].contains(&fresh));
@@ -78,7 +78,7 @@ async fn t11_a_new_session_aborts_what_is_open() {
     let request = init_request("t11", (-1, -1));
     let answer = client.call(&request, 4).await.unwrap();
     let told = (answer.error_code, answer.producer_epoch);
-    // Ours waits for the abort, but not for long.
+    // Fencepost waits briefly for the abort, so the first request may already succeed.
     let allowed = differs("rejoin-waits", vec![(51, -1)], vec![(0, 3), (51, -1)]);
     assert!(allowed.contains(&told), "{told:?}");
     if told.0 == 51 {

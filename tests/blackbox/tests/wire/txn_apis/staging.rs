@@ -16,7 +16,7 @@ use super::{
 use crate::groups::{self, group_id, joining, member};
 use crate::kit::{Target, text};
 
-/// Who commits: member id, instance id and generation.
+/// The committer's member ID, group instance ID and generation.
 type Who<'a> = (&'a str, Option<&'a str>, i32);
 
 const NOBODY: Who<'_> = ("", None, -1);
@@ -53,7 +53,7 @@ fn staging(
         .with_generation_id(who.2)
 }
 
-/// Codes of a request's partitions, once what passes has passed.
+/// Sends TxnOffsetCommit with retries, and returns the error codes in partition order.
 async fn send(client: &mut RawClient, request: &TxnOffsetCommitRequest, v: i16) -> Vec<i16> {
     let mut pace = tokio::time::interval(std::time::Duration::from_millis(50));
     for _ in 0..600 {
@@ -61,7 +61,7 @@ async fn send(client: &mut RawClient, request: &TxnOffsetCommitRequest, v: i16) 
         let answer = client.call(request, v).await.unwrap();
         let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
         let mut partitions: Vec<_> = partitions.collect();
-        // Kafka has those first that failed.
+        // Kafka lists failed partitions first.
         partitions.sort_by_key(|partition| partition.partition_index);
         let codes: Vec<i16> = partitions.iter().map(|p| p.error_code).collect();
         if !codes.iter().any(|code| PASSES.contains(code)) {
@@ -71,7 +71,7 @@ async fn send(client: &mut RawClient, request: &TxnOffsetCommitRequest, v: i16) 
     panic!("TxnOffsetCommit still asks for a retry");
 }
 
-/// Offset and code of partition 0, plain and stable.
+/// The committed offset and error code of partition 0, without and then with `require_stable`.
 async fn fetch(client: &mut RawClient, group: &str, topic: &str) -> [(i64, i16); 2] {
     let mut found = [(0, 0); 2];
     for (slot, require_stable) in found.iter_mut().zip([false, true]) {
@@ -83,7 +83,7 @@ async fn fetch(client: &mut RawClient, group: &str, topic: &str) -> [(i64, i16);
             .with_topics(Some(vec![topic]))
             .with_require_stable(require_stable);
         let mut answer = client.call(&request, 7).await.unwrap();
-        // The file of a group may still be being read after a start.
+        // After a restart, the group may still be loading.
         let mut pace = tokio::time::interval(std::time::Duration::from_millis(100));
         for _ in 0..600 {
             if answer.error_code != 14 {
@@ -99,7 +99,7 @@ async fn fetch(client: &mut RawClient, group: &str, topic: &str) -> [(i64, i16);
     found
 }
 
-/// Connections to both coordinators, and a new session.
+/// Waits for the group and transaction coordinators, then starts a new session.
 async fn both(target: &Target, id: &str, group: &str) -> (RawClient, Session) {
     groups::connect(target, group).await;
     let mut client = connect(target, id).await;
@@ -118,7 +118,7 @@ async fn t53_staged_offsets_are_invisible() {
     let request = staging(("t53", session), "g53", NOBODY, "t53", &[(0, 8), (7, 1)], 3);
     assert_eq!(send(&mut client, &request, 3).await, [0, 3]);
     assert_eq!(fetch(&mut client, "g53", "t53").await, [(5, 0), (-1, 88)]);
-    // The last one of the transaction counts.
+    // A later offset in the same transaction replaces the staged one.
     let request = staging(("t53", session), "g53", NOBODY, "t53", &[(0, 9)], 0);
     assert_eq!(send(&mut client, &request, 0).await, [0]);
     assert_eq!(fetch(&mut client, "g53", "t53").await, [(5, 0), (-1, 88)]);
@@ -144,7 +144,7 @@ async fn t53_to_t55_they_are_seen_when_the_transaction_commits() {
         await_state(&mut client, "t54", state).await;
         assert_eq!(fetch(&mut client, "g54", "t54").await, [(seen, 0); 2]);
     }
-    // What was committed behind them wins, whenever they are decided.
+    // A later plain commit wins over a staged offset, even if the transaction commits afterwards.
     let request = staging(("t54", session), "g54", NOBODY, "t54", &[(0, 30)], 5);
     assert_eq!(send(&mut client, &request, 5).await, [0]);
     let later = group::commit(&mut client, "g54", ("", -1), "t54", &[(0, 9)]);
@@ -187,7 +187,7 @@ async fn t56_and_t58_members_commit_for_their_generation() {
         let request = staging(("t56", session), "g56", who, "t56", &[(0, 8)], 3);
         send(&mut client, &request, 3).await
     };
-    // Before the generation is complete.
+    // Before SyncGroup, a transactional commit is accepted but a plain one is not.
     assert_eq!(stage((&id, None, now)).await, [0]);
     let plain = group::commit_request("g56", (&id, now), "t56", &[(0, 8)]);
     let plain = one
@@ -287,7 +287,8 @@ async fn a_group_of_a_transaction_without_offsets_is_no_group() {
 
 #[tokio::test]
 async fn t61_and_t62_the_transaction_is_looked_at_first() {
-    // Of its own: Kafka answers by the newest version of what it verifies at the same time.
+    // Use a dedicated broker: Kafka batches concurrent verifications, and picks the error code by
+    // the newest request version among them.
     let target = Target::start(&[]);
     target.with_topic("t61", 1).await;
     let (mut client, session) = both(&target, "t61", "g61").await;
@@ -307,7 +308,7 @@ async fn t61_and_t62_the_transaction_is_looked_at_first() {
         let stale = (session.0, session.1 + 1);
         assert_eq!(stage("t61", stale, version).await, 47, "v{version}");
     }
-    // The group is added.
+    // Version 5 adds the group to the transaction implicitly.
     assert_eq!(stage("t61", session, 5).await, 0);
     let open = describe(&mut client, "t61").await;
     assert_eq!(open.transaction_state.as_str(), "Ongoing");

@@ -1,4 +1,4 @@
-//! What time does to transactional ids.
+//! Transaction timeouts and transactional ID expiration.
 
 use super::{
     add, add_group, await_state, begin, connect, describe, end, init, init_by, init_request,
@@ -42,7 +42,7 @@ async fn t31_a_transaction_that_is_open_for_too_long_is_aborted() {
         assert_eq!(codes, [code], "AddPartitionsToTxn v{version}");
     }
     assert_eq!(add_group(&mut client, "t31", (pid, 0), "g", 4).await, 90);
-    // The session goes on by what it knows (KIP-360), where its protocol lets it.
+    // With `transaction.version` 2, the producer recovers with its last known epoch (KIP-360).
     let resumed = init(&mut client, "t31", (pid, 0), 4).await;
     if txn_version() == 1 {
         assert_eq!(resumed, (90, -1, -1));

@@ -1,5 +1,5 @@
-//! `fencepost txn` beside Kafka's `kafka-transactions`: on one broker both say the same, and what
-//! one changes the other sees.
+//! `fencepost txn`, compared with `kafka-transactions` on the same broker: both report the same
+//! state, and each sees the other's changes.
 
 use std::process::Output;
 
@@ -37,21 +37,21 @@ async fn run(target: &Target, args: &str) -> Output {
     tokio::task::spawn_blocking(run).await.unwrap()
 }
 
-/// What ours says, in the words of Kafka's tables.
+/// The rows that `fencepost txn` prints, with values formatted as in Kafka's tables.
 async fn ours(target: &Target, args: &str) -> Vec<Line> {
     let output = run(target, &format!("{args} --format json")).await;
     rows_of(args, &output).unwrap()
 }
 
-/// What ours says when it refuses.
+/// Runs a `fencepost txn` command that should fail, and returns its exit code and stderr.
 async fn refusal(target: &Target, args: &str) -> (i32, String) {
     let output = run(target, args).await;
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     (output.status.code().unwrap(), said)
 }
 
-/// The rows of both tools whose first of `names` begins with `of`, cell by cell. Headings of ours
-/// are Kafka's in camel case.
+/// Asserts that both tools agree on the columns `names`, and returns the rows. Only rows whose
+/// first such column starts with the prefix count. Fencepost's headings are Kafka's in camel case.
 fn agree(kafkas: &[Line], ours: &[Line], names: &[&str], of: &str) -> Vec<Vec<String>> {
     let camel = |name: &str| {
         let (first, rest) = name.split_at(1);
@@ -77,7 +77,7 @@ fn agree(kafkas: &[Line], ours: &[Line], names: &[&str], of: &str) -> Vec<Vec<St
     theirs
 }
 
-/// The code of a transactional batch of version 9, for partition 0.
+/// Sends a transactional batch to partition 0 with Produce v9, and returns the error code.
 async fn produce(client: &mut RawClient, id: &str, topic: &str, (pid, epoch): Session) -> i16 {
     let mut spec = P(pid, epoch, 0, 3).spec();
     spec.attributes = 0x10;
@@ -183,7 +183,6 @@ async fn t67_ids_are_terminated_by_either() {
     assert_eq!(describe(&mut client, "t67-none").await.error_code, 105);
 }
 
-/// The frame of an answer.
 fn framed<R: Encodable + HeaderVersion>(correlation_id: i32, v: i16, answer: &R) -> Vec<u8> {
     let mut body = BytesMut::new();
     let header = ResponseHeader::default().with_correlation_id(correlation_id);
@@ -200,7 +199,7 @@ fn led() -> MetadataResponseTopic {
         .with_partitions(vec![MetadataResponsePartition::default()])
 }
 
-/// The answer to a WriteTxnMarkers of one partition.
+/// A WriteTxnMarkers response for one partition.
 fn marked(code: i16) -> WriteTxnMarkersResponse {
     let partition = WritableTxnMarkerPartitionResult::default().with_error_code(code);
     let topic = WritableTxnMarkerTopicResult::default().with_partitions(vec![partition]);
@@ -208,8 +207,8 @@ fn marked(code: i16) -> WriteTxnMarkersResponse {
     WriteTxnMarkersResponse::default().with_markers(vec![marker])
 }
 
-/// A broker that knows four APIs, and answers the first ListTransactions with 14. WriteTxnMarkers
-/// are answered with `codes`, and then with 0.
+/// A mock broker with four APIs. The first ListTransactions gets `COORDINATOR_LOAD_IN_PROGRESS
+/// (14)`. WriteTxnMarkers requests get each of `codes` in turn, and then 0.
 async fn loading_broker(listener: TcpListener, codes: &'static [i16]) {
     let port = i32::from(listener.local_addr().unwrap().port());
     let mut asked = 0;
@@ -322,7 +321,7 @@ async fn ids_are_terminated_whose_timeout_is_not_allowed_any_more() {
 #[tokio::test]
 #[ignore = "stage kafka: needs a JVM"]
 async fn t68_hanging_transactions_are_found_and_aborted() {
-    // Nobody asks the coordinator about a first batch: so a transaction hangs.
+    // Without verification, a batch can open a transaction that the coordinator does not know.
     let target = Target::start(&[("transaction.partition.verification.enable", "false")]);
     target.with_topic("t68", 1).await;
     let mut client = connect(&target, "t68").await;
@@ -366,7 +365,7 @@ async fn t68_hanging_transactions_are_found_and_aborted() {
         let (theirs, ours) = (kafkas(&target, args).await, ours(&target, args).await);
         assert_eq!(agree(&theirs, &ours, &columns, "t68").len(), 1, "{args}");
     }
-    // What the coordinator knows does not hang.
+    // A transaction that the coordinator knows is not hanging.
     let known = begin(&mut client, "t68-known").await;
     let of = [("t68", &[0][..])];
     assert_eq!(add(&mut client, "t68-known", known, &of, 3).await, [0]);
@@ -376,7 +375,7 @@ async fn t68_hanging_transactions_are_found_and_aborted() {
         ours(&target, &of_broker).await,
     );
     assert_eq!(agree(&theirs, &found, &columns, "t68").len(), 1);
-    // Nothing hangs that wrote in the last minutes.
+    // With the default timeout, a producer that wrote recently is not reported.
     let found = ours(&target, "find-hanging --topic t68").await;
     assert!(found.is_empty(), "{found:?}");
 
@@ -427,7 +426,7 @@ async fn what_a_damaged_slot_may_own_is_not_said_to_hang() {
     });
     let mut client = target.connect().await;
     let mut pace = tokio::time::interval(std::time::Duration::from_millis(50));
-    // While other slots are read the answer is 14.
+    // Retry on `COORDINATOR_LOAD_IN_PROGRESS (14)` while the other slots load.
     let mut list = async |producers: Vec<ProducerId>| {
         loop {
             pace.tick().await;
